@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from roost.chassis.handwritten import decode_request
+from roost.chassis.installed_purposes import load_purposes
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.fits import decode_answer
 from roost.coordinator.adapters.initial_models import decode_initial_model, decode_preparation_task
@@ -97,6 +98,7 @@ from roost.protocol.round.topics import (
     ROUND_UPDATE,
 )
 from roost.protocol.task.compatibility import find_incompatibility
+from roost.protocol.task.guest_upgrades import upgrade_readers
 from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import CLEANUP_PROPERTY, Presence, PresenceStatus, Telemetry
@@ -330,6 +332,7 @@ def _transfers(telemetry: ReceivedMessage) -> tuple[TransferProgress, ...]:
 
 
 def _capabilities(presence: Presence) -> PropletCapabilities:
+    presence = upgrade_readers(presence, load_purposes())
     return PropletCapabilities(
         asleep=presence.status is PresenceStatus.ASLEEP,
         draining=presence.draining,

@@ -7,10 +7,10 @@ from functools import lru_cache
 from typing import Any, Final
 
 from roost.client.formatting.quantities import shorten_digests
+from roost.client.requests.built_in_guests import is_current_guest, is_training_guest
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import ALL_EXPERIMENTS, EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
-from roost.protocol.round.model_types.survey import GUEST_OF_0_5, GUESTS_WITHOUT_SURVEY
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.task.projects import format_project, project_digest
 from roost.wire.name_lists import abbreviate_names
@@ -65,8 +65,6 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
 _DIGEST_DIGITS: Final = 8
-_CURRENT_GUEST: Final = "f70c2c60f085"
-"""The first digits of the built-in guest's digest. A test keeps them up to date."""
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096
 
@@ -171,10 +169,11 @@ def _describe_program(images: str) -> str:
     preferred = images.partition(" ")[0]
     if preferred.startswith("blob:"):
         blob = preferred.rpartition("/")[2]
-        if blob.startswith((GUEST_OF_0_5, *GUESTS_WITHOUT_SURVEY)):  # They can train differently.
+        if is_current_guest(preferred):
+            return _BUILT_IN
+        if is_training_guest(preferred):  # It can train differently.
             return f"{_BUILT_IN} of an earlier release ({blob[:_DIGEST_DIGITS]})"
-        is_built_in = blob.startswith(_CURRENT_GUEST)
-        return _BUILT_IN if is_built_in else f"{_UPLOADED} {blob[:_DIGEST_DIGITS]}"
+        return f"{_UPLOADED} {blob[:_DIGEST_DIGITS]}"
     if digest := project_digest(preferred):
         return format_project("project", digest)
     return _text(preferred)

@@ -5,6 +5,7 @@ from shlex import quote
 from typing import Final
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.models import (
     find_newest_trusted_version,
@@ -12,11 +13,14 @@ from roost.client.models import (
     inherit_spend,
     publish_next_version,
 )
-from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.state.production import promotion_history
 from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
+from roost.client.state.serving_status import follows_model
 from roost.client.trainable_models import open_for_inference
+from roost.client_wasm.images import training_images
 from roost.modeling.inference import with_decision_rule
 from roost.modeling.table_metadata import read_decision_rule
 from roost.protocol.round.formats.model import Model
@@ -28,6 +32,8 @@ from roost.protocol.round.objective import metric_of
 from roost.protocol.round.publish_ids import CONFIGURE, is_configure_publish_id
 from roost.protocol.round.significance import standardized_gain
 from roost.protocol.round.topics import model_name
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import STATE
 from roost.tables.decision_rule import DecisionRule
 
 _HALF: Final = 0.5
@@ -96,7 +102,20 @@ def store_decision_rule(
         )
     if promotion_history(connection, name):
         note(f"to put it in production, run `roost model promote {name}@{version.version}`")
+    # Stored: 0.4.0
+    if any(
+        follows_model(task, name) and not task.state.final and _is_retired_guest(task.image or "")
+        for task in list_retained(connection, STATE, TaskState)
+    ):
+        NoticeReporter.of(note).warn(
+            f"{name} is served by the guest of an earlier release, which may ignore the "
+            "threshold and report no probability; repeat your `roost model serve` command"
+        )
     return version
+
+
+def _is_retired_guest(image: str) -> bool:
+    return is_training_guest(image) and image not in training_images()
 
 
 def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model) -> Iterator[str]:

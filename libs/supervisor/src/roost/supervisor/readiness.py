@@ -1,7 +1,7 @@
 """The readiness reporter that `roost up` runs as `python -m roost.supervisor.readiness`.
 
-It offers the training guest, the guests of earlier releases and the state folder's images/ as
-blobs, and does so again after each reconnect because the broker may have lost them. Once the
+It offers the built-in guests of this release and the previous one, and the state folder's images/,
+as blobs, and does so again after each reconnect because the broker may have lost them. Once the
 services and proplets are online, it reports to the supervisor. It also reports whenever the
 coordinator finds models that it will not train, which can happen later on a busy machine.
 """
@@ -31,13 +31,8 @@ with gc_paused_for_imports():
     from roost.client.mqtt.reachability import is_port_open
     from roost.client.state.queries import list_rounds, model_index, online_proplets
     from roost.client.wasm_images import publish_image
-    from roost.client_wasm import (
-        guest_digest,
-        guest_path,
-        released_guests,
-        released_stats_guests,
-        stats_guest_path,
-    )
+    from roost.client_wasm import guest_digest
+    from roost.client_wasm.images import guest_files
     from roost.protocol.round.messages import DEFAULT_MODEL_NAME, CoordinatorState
     from roost.protocol.round.topics import COORDINATOR_STATE
     from roost.site.phone_invitations import get_phones_state, invite_phone, wait_for_bridge
@@ -130,14 +125,7 @@ def _probe_broker(connection: BrokerConnection) -> list[str]:
 
 def _offer_all(connection: BrokerConnection, folder: Path) -> None:
     log = get_logger()
-    # Deduplicate by name: `roost image push` may have copied a released guest into the folder.
-    files = {file.name: file for file in (*released_guests(), *sorted(folder.glob("*.wasm")))}
-    for file in (
-        guest_path(),
-        stats_guest_path(),
-        *released_stats_guests().values(),
-        *files.values(),
-    ):
+    for file in (*guest_files().values(), *sorted(folder.glob("*.wasm"))):
         try:
             manifest = publish_image(connection, file)
         except (RoostError, OSError) as error:  # Retried at the next reconnect.

@@ -6,6 +6,7 @@ from typing import Final
 from roost.chassis.alerts.dispatcher import AlertDispatcher
 from roost.chassis.background import BackgroundComponent
 from roost.chassis.heartbeats import HeartbeatSender
+from roost.chassis.installed_purposes import load_purposes
 from roost.chassis.logs import get_logger
 from roost.chassis.machine_limits import known_proplet_limit
 from roost.chassis.mqtt.session import Session
@@ -159,6 +160,7 @@ def build(
             generated_acl=settings.generated_acl,
             start_window=settings.start_window,
             topic_prefix=settings.topic_prefix,
+            purposes=load_purposes(),
         ),
         decode=directory.decode,
         subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *requests],

@@ -33,10 +33,12 @@ from roost.manager.core.task.effects import advance_task, state_message
 from roost.manager.core.task.group import MemberEnded
 from roost.manager.core.task.model import Task, TaskEvent, compact_ended_task, request_for_rerun
 from roost.protocol.task.state import TaskStatus
+from roost.wire.purposes import PurposeCatalog
 
 BINDINGS: Final[Kind[Bindings]] = Kind("bindings")
 START_TIMER: Final = "start "
 MAX_TASKS: Final = 100_000
+NO_PURPOSES: Final = PurposeCatalog()
 GROUPS: Final = " groups"
 """The pseudo-proplet under which group tasks are indexed, since they do not run anywhere."""
 _NOT_CONNECTED: Final = BrokerLink(up=False, since=0.0)
@@ -54,6 +56,7 @@ class ManagerChanges(pending_changes.TypedChanges):
         start_window: The maximum number of unanswered start requests, or 0 for no limit.
         max_proplets: The maximum number of known proplets, or None for the default.
         topic_prefix: The prefix of all topics, which counts toward the size of a packet.
+        purposes: The release's catalog, which lists the guests that replace released ones.
         freed: Proplets that may have capacity for queued tasks, and since when.
         changed_proplets: Proplets that changed by more than a heartbeat, in order.
         changed_services: Ids of the long-running tasks that changed, in order.
@@ -70,11 +73,12 @@ class ManagerChanges(pending_changes.TypedChanges):
         start_window: int = 0,
         max_proplets: int | None = None,
         topic_prefix: str = "",
+        purposes: PurposeCatalog = NO_PURPOSES,
     ) -> None:
         super().__init__(view)
         self.alert_after_s, self.generated_acl = alert_after_s, generated_acl
         self.max_tasks, self.counted_from = max_tasks, counted_from
-        self.start_window = start_window
+        self.start_window, self.purposes = start_window, purposes
         self.max_proplets, self.topic_prefix = max_proplets, topic_prefix
         self.freed: dict[str, float] = {}
         self.changed_proplets: dict[str, None] = {}

@@ -14,7 +14,7 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import SetTimer, note
-from roost.manager.core.changes import BINDINGS, MAX_TASKS, START_TIMER, ManagerChanges
+from roost.manager.core.changes import BINDINGS, MAX_TASKS, NO_PURPOSES, START_TIMER, ManagerChanges
 from roost.manager.core.dispatch import (
     dependencies,
     dispatcher,
@@ -76,6 +76,7 @@ from roost.manager.core.states import (
     VOLATILE_KINDS,
 )
 from roost.manager.core.task.effects import STATE_RETENTION_S, TIMER_PREFIX
+from roost.wire.purposes import PurposeCatalog
 
 MAX_ENDED: Final = 20_000
 PRUNE_SLACK: Final = 1_000
@@ -112,6 +113,7 @@ class ManagerCore:
         start_window: int = 0,
         max_proplets: int | None = None,
         topic_prefix: str = "",
+        purposes: PurposeCatalog = NO_PURPOSES,
     ) -> None:
         """Configure the core.
 
@@ -124,10 +126,12 @@ class ManagerCore:
             start_window: The maximum number of unanswered start requests, or 0 for no limit.
             max_proplets: The maximum number of known proplets, or None for the default.
             topic_prefix: The prefix of all topics, which counts toward the size of a packet.
+            purposes: The release's catalog, which lists the guests that replace released ones.
         """
         self._settings = max_tasks, counted_from, alert_after_s
         self._generated_acl, self._max_proplets = generated_acl, max_proplets
         self._start_window, self._topic_prefix = start_window, topic_prefix
+        self._purposes = purposes
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that an event causes."""
@@ -138,6 +142,7 @@ class ManagerCore:
             start_window=self._start_window,
             max_proplets=self._max_proplets,
             topic_prefix=self._topic_prefix,
+            purposes=self._purposes,
         )
         rollout_guard.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)

@@ -26,6 +26,7 @@ from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
 from roost.protocol.round.topics import MODEL, unquantized_topic
+from roost.protocol.task.guest_upgrades import RETIRED_READER
 from roost.protocol.task.labels import merge_labels
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
@@ -38,6 +39,7 @@ POWER: Final[Kind[PowerState]] = Kind("power")
 UNWRITABLE_UNTIL: Final[Kind[float]] = Kind("unwritable_until")
 """The kind of state that holds when the last storage fault of a device or service ended."""
 _MAX_NAMES_SHOWN: Final = 3
+_UPDATE_ADVICE: Final = " (its terms name a retired guest; run `roost device update`)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +279,9 @@ def unmet_requirements(
     readers = {image_reader_id(image) for image in request.task_wasm_image.split(" ")}
     allowed = capabilities.readers.get(dataset)
     if allowed is not None and None not in readers and not allowed.keys() & {ANY_READER, *readers}:
-        yield f"does not allow the image to read '{dataset}'"
+        # Peer: 0.6.0, whose terms cover only the digests that they name.
+        fix = _UPDATE_ADVICE if RETIRED_READER in allowed else ""
+        yield f"does not allow the image to read '{dataset}'{fix}"
 
 
 def _excluded_reason(request: ExperimentStart, fleet: FleetSnapshot, proplet_id: str) -> str | None:

@@ -2,15 +2,22 @@
 
 from collections.abc import Iterable
 
+from roost.chassis.installed_purposes import load_purposes
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client_wasm.images import training_images
+from roost.protocol.task.guest_upgrades import upgrade_images
 from roost.protocol.task.presence import Presence, PresenceStatus
 
 
 def is_training_guest(images: str) -> bool:
     """Return whether a list of images has nothing but releases of Roost's training guest."""
-    return set(images.split(" ")) <= {*training_images()}
+    return {*upgrade_images(images.split(" "), load_purposes())} <= {*training_images()}
+
+
+def is_current_guest(image: str) -> bool:
+    """Return whether an image is the training guest of this release."""
+    return image == training_images()[0]
 
 
 def needs_secure_sum(card: Presence, mount: str) -> bool:

@@ -5,9 +5,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.partners import named_partners
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.feature_compatibility import (
@@ -21,6 +23,11 @@ from roost.protocol.round.feature_compatibility import (
 from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundStart
 from roost.protocol.round.planning.model_fit import FitProblem
 from roost.protocol.round.planning.quorum import dataset_name, has_quorum
+from roost.protocol.task.guest_upgrades import (
+    lacks_built_in_image,
+    names_retired_guest,
+    upgrade_images,
+)
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.projects import project_digest
 from roost.protocol.task.runtimes import can_run_image
@@ -163,12 +170,16 @@ def _find_obstacle(
     request: TrainingRequest, features: Features, device: Presence
 ) -> _Obstacle | None:
     """Return why a device would refuse a request with these features, or None."""
-    mount, images = dataset_name(request), request.task_wasm_image.split(" ")
+    mount = dataset_name(request)
+    images = upgrade_images(request.task_wasm_image.split(" "), load_purposes())
     runnable = [name for name in images if can_run_image(name, device.runtimes, device.programs)]
     allowed = [name for name in runnable if device.may_read(mount, name) is not False]
     image = next(iter(allowed or runnable), "")
     if image:
         features = features - {Feature.SCRIPT}  # It runs the script, or another of the images.
+    if runnable and all(lacks_built_in_image(device, name) for name in runnable):
+        fix = "rebuild the app with this release's Swift package"
+        return _Obstacle("its app does not contain the requested guest", fix)
     own = _device_features(device, mount, image)
     direct = (find_conflict(features | {feature}) for feature in own)
     if conflict := next(filter(None, direct), None):
@@ -201,6 +212,13 @@ def _policy_obstacle(
     mount = dataset_name(request)
     size, budget = device.min_sum_size(mount, image), device.budgets.get(mount)
     if device.may_read(mount, image) is False:
+        # Peer: 0.6.0, whose terms cover only the digests that they name.
+        if is_training_guest(image) and names_retired_guest(device, mount, load_purposes()):
+            return _Obstacle(
+                f"the owner's terms for {mount!r} name a guest that Roost no longer ships",
+                f"run `roost device update {device.proplet_id}`, after which those terms cover "
+                "the current guest",
+            )
         options = f"--dataset {mount} --image {image_reader_id(image) or 'sha256:DIGEST'}"
         if mount in device.sums_of:
             options += f" --sum-of {device.sums_of[mount]}"

@@ -20,6 +20,7 @@ from roost.manager.core.dispatch.images import (
     image_wait_reason,
     is_mutable_tag,
     mark_image_for_republish,
+    upgrade_guests,
 )
 from roost.manager.core.dispatch.input_pinning import input_wait_reason
 from roost.manager.core.events import Heartbeat, PresenceArrived, ReportArrived
@@ -93,7 +94,7 @@ def _awaits_confirmation(changes: ManagerChanges, task: Task) -> bool:
 
 def admit_task(changes: ManagerChanges, task: Task, at: float) -> None:
     """Store a new task, and dispatch it or publish why it is waiting."""
-    task = changes.continue_attempt_numbers(task)
+    task = changes.continue_attempt_numbers(upgrade_guests(changes, task))
     must_queue = task_queues.queue_of(task) is not None and task_queues.has_equivalent_tasks_queued(
         changes, task
     )

@@ -16,6 +16,7 @@ from roost.manager.core.placement.proplet import Proplet
 from roost.manager.core.states import INSPECTION, OFFERED, RESOLVING, DigestLookup, OfferedImage
 from roost.manager.core.task.guest_fallback import untried_guests
 from roost.manager.core.task.model import Task
+from roost.protocol.task.guest_upgrades import lacks_built_in_image, upgrade_images
 from roost.protocol.task.presence import ImageSource
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskRequest
@@ -109,6 +110,18 @@ def image_wait_reason(changes: ManagerChanges, task: Task) -> str | None:
     return None
 
 
+def upgrade_guests(changes: ManagerChanges, task: Task) -> Task:
+    """Return a new task with the shipped guests in place of released ones (RELEASE-009).
+
+    A service keeps its image, of which the manager stores a copy, until its user updates it.
+    """
+    request = task.request
+    image = " ".join(upgrade_images(request.images, changes.purposes))
+    if request.is_service or image == request.image:
+        return task
+    return replace(task, request=request.model_copy(update={"image": image}))
+
+
 def choose_image(changes: ManagerChanges, task: Task, proplet: Proplet) -> str | None:
     """Return the image for a task's next attempt, or None if the proplet can run none."""
     components = changes.components
@@ -122,8 +135,12 @@ def choose_image(changes: ManagerChanges, task: Task, proplet: Proplet) -> str |
 
 def _is_forbidden(task: Task, proplet: Proplet, image: str) -> bool:
     presence = proplet.presence
-    return presence is not None and any(
-        presence.may_read(mount.removesuffix("?"), image) is False for mount in task.request.mounts
+    return presence is not None and (
+        lacks_built_in_image(presence, image)
+        or any(
+            presence.may_read(mount.removesuffix("?"), image) is False
+            for mount in task.request.mounts
+        )
     )
 
 

@@ -1,10 +1,8 @@
 """Falls back to a task's next guest when a device refuses one (TASK-113).
 
-Proplets of earlier releases do not announce their data policies, and apps do not announce their
-built-in guests, so the manager can only try each one. Programs are never substituted.
+A presence does not show every refusal: it omits the device's image policy, and terms that exceed
+its size limit. Programs are never substituted.
 """
-
-# Stored: 0.2.0
 
 from roost.manager.core.task.model import AttemptReported, Task
 from roost.protocol.task.report import FailureReason
