@@ -24,6 +24,7 @@ with gc_paused_for_imports():
     )
     from roost.chassis.background import PeriodicTask
     from roost.chassis.clock import boot_id as device_boot_id
+    from roost.chassis.installed_purposes import load_purposes
     from roost.chassis.logs import LAST_LOG_FILE, copy_logs_to, get_logger
     from roost.chassis.mqtt.packet_loss import PacketLossMeter
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
@@ -101,6 +102,9 @@ with gc_paused_for_imports():
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
     from roost.proplet.machine_probe import probe_machine
+    from roost.proplet.runtimes.consent.coverage import find_coverage
+    from roost.proplet.runtimes.consent.inbox import ConsentInbox, format_device_option
+    from roost.proplet.runtimes.consent.store import ConsentStore
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
@@ -118,6 +122,7 @@ with gc_paused_for_imports():
     from roost.protocol.task import protocol_versions
     from roost.protocol.task.presence import Presence, PresenceStatus
     from roost.protocol.task.runtimes import (
+        CONSENTS,
         EXTENDED_STREAMS,
         FOLLOW_UPS,
         HEALTH,
@@ -163,6 +168,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
                 else (SERVICES, HEALTH)
             ),
             PROJECTS,
+            CONSENTS,
             *((LOGS,) if settings.log_mb else ()),
             *((SUMS, INT32_SUMS, FOLLOW_UPS) if settings.guests else ()),
             *(() if find_updatable_release_store(settings) is None else (python_version(),)),
@@ -248,7 +254,10 @@ def build(
         return (*mounts.guarded(), *executor.streams.local.guarded())
 
     programs = create_program_runtime(settings, guarded, context.refresh_ca, transport)
-    programs = replace(programs, protected=mounts.protected)
+    consents = _create_consent_inbox(
+        settings, mounts, lambda image, left_s: executor.runtimes.find(image, left_s).identity
+    )
+    programs = replace(programs, protected=mounts.protected, consents=consents)
     egress_log = EgressLog(settings.state_dir, time.time)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)
@@ -270,7 +279,9 @@ def build(
         time.time,
         lambda: context.session.connected,
     )
-    announcer = ProjectAnnouncer(settings.state_dir, settings.proplet_id, context.clock)
+    announcer = ProjectAnnouncer(
+        settings.state_dir, settings.proplet_id, context.clock, consents.store
+    )
     executor = replace(
         executor,
         record_use=activity.record,
@@ -405,6 +416,18 @@ def _create_owner_requests(
         return has_ended
 
     return OwnerRequestServer(settings.state_dir, context.fetcher, release)
+
+
+def _create_consent_inbox(
+    settings: PropletSettings, mounts: Mounts, identify: Callable[[str, float], str]
+) -> ConsentInbox:
+    catalog = load_purposes()
+    store = ConsentStore(
+        settings.state_dir,
+        lambda request: find_coverage(request, mounts.terms(request.dataset).grants, catalog),
+    )
+    option = format_device_option(settings.state_dir, settings.proplet_id)
+    return ConsentInbox(store, catalog, lambda: find_mounts(settings.data_dir), identify, option)
 
 
 def _create_project_installer(

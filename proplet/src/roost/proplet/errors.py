@@ -37,6 +37,12 @@ class ImageRefusedError(PropletError):
     reason = FailureReason.IMAGE_REFUSED
 
 
+class ProjectWithdrawnError(ImageRefusedError):
+    """The device's owner withdrew the approval of the task's project."""
+
+    message_code = MessageCode.CONSENT_WITHDRAWN
+
+
 class InputUnavailableError(PropletError):
     """An input could not be fetched."""
 
@@ -80,6 +86,18 @@ class ProgramRefusedError(DataRefusedError):
             "The owner can see the reason with `roost data sent` on the device.",
         )
         self.owner_message = owner_message
+
+
+class ConsentNeededError(DataRefusedError):
+    """The task may read a dataset only after the device's owner approves its open request."""
+
+    message_code = MessageCode.NEEDS_CONSENT
+
+
+class ConsentWithdrawnError(DataRefusedError):
+    """The device's owner withdrew or rejected the consent that the task needs."""
+
+    message_code = MessageCode.CONSENT_WITHDRAWN
 
 
 class PrivacyBudgetError(DataRefusedError):

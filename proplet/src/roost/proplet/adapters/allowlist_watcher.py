@@ -29,7 +29,7 @@ class ProgramAllowlistWatcher(PeriodicTask):
         super().__init__(POLL_S, "programs", self.poll)
         self._programs, self._clock, self._post = programs, clock, post
         self._stamp: object = None
-        self._known: object = ((), (), (), ())  # the core's default
+        self._known: object = ((), (), (), (), ())  # the core's default
 
     def start(self) -> None:
         """Report the approved programs before the first presence message, then start polling."""
@@ -37,13 +37,14 @@ class ProgramAllowlistWatcher(PeriodicTask):
         super().start()
 
     def poll(self) -> None:
-        """Report changes in the approved programs to the core, and stop unused warm processes."""
-        stamp = self._programs.files.stamp()
-        if stamp != self._stamp:
-            self._stamp = stamp
-            store = self._programs.files.projects
+        """Report changed programs and requests to the core, and stop unused warm processes."""
+        stamp, inbox = self._programs.files.stamp(), self._programs.consents
+        consents = () if inbox is None else inbox.statuses()
+        if (stamp, consents) != self._stamp:
+            self._stamp = stamp, consents
+            store, limits = self._programs.files.projects, self._programs.memory_limits()
             projects = () if store is None else store.statuses()
-            advertised = (*self._programs.presence(), self._programs.memory_limits(), projects)
+            advertised = (*self._programs.presence(), limits, projects, consents)
             if advertised != self._known:
                 self._known = advertised
                 self._post(AllowedProgramsReported(self._clock(), *advertised))

@@ -24,6 +24,7 @@ from roost.proplet.adapters.owner_alerts import CHANNELS_FILE
 from roost.proplet.adapters.owner_requests import REQUESTS_DIR
 from roost.proplet.device_resources import DISK_RESERVE_MB
 from roost.proplet.guest.derived_cache import DERIVED_DIR, DerivedCache, source_files
+from roost.proplet.runtimes.consent.store import DECISIONS_FILE_NAME
 from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.proplet.settings import PropletSettings
 from roost.proplet.worker.process_tree import descendant_pids
@@ -96,7 +97,9 @@ class IdleWatcher:
         data = settings.data_dir
         program_files = settings.programs or (() if data is None else (data / "programs.toml",))
         files = [*program_files, *([] if data is None else [data, data / "mounts.toml"])]
-        files.append(ProjectStore(settings.state_dir).decisions_file)
+        projects = ProjectStore(settings.state_dir)
+        files += [projects.decisions_file, projects.trust_file]
+        files.append(settings.state_dir / DECISIONS_FILE_NAME)
         files.append(settings.state_dir / REQUESTS_DIR)
         files.append(settings.state_dir.absolute() / CHANNELS_FILE)
         derived = settings.state_dir / DERIVED_DIR

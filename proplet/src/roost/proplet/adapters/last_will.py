@@ -17,7 +17,7 @@ def offline_presence(online: Presence) -> Publish:
     # Replacing the will reconnects, so it omits the states that change with every delivery.
     failed = tuple(item for item in online.projects or () if item.state == ProjectState.FAILED)
     offline = online.model_copy(
-        update={"status": PresenceStatus.OFFLINE, "projects": failed or None}
+        update={"status": PresenceStatus.OFFLINE, "projects": failed or None, "consents": None}
     )
     topic = topics.PRESENCE.format(proplet_id=online.proplet_id)
     return Publish(topic, offline.encode(), retain=True, durable=False)

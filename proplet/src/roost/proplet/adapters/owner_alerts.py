@@ -1,20 +1,25 @@
-"""The alerts that tell a device's owner about a project that waits for a decision (PROJ-100)."""
+"""The alerts that tell a device's owner what waits for a decision (PROJ-100)."""
 
 import json
 import os
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from roost.chassis.background import PeriodicTask
 from roost.chassis.files import write_atomic
+from roost.chassis.installed_purposes import load_purposes
 from roost.chassis.logs import get_logger
 from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.consent.inbox import format_ids
+from roost.proplet.runtimes.consent.records import ConsentRecord
+from roost.proplet.runtimes.consent.store import ConsentStore
 from roost.proplet.runtimes.program.project_records import ProjectRecord
 from roost.proplet.runtimes.program.project_store import ProjectStore
-from roost.protocol.task.projects import ProjectState, format_project
+from roost.protocol.task.consent import DIGEST_SCHEME, ConsentState
+from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.wire.refusal import sanitize_text
 
 if TYPE_CHECKING:
@@ -54,17 +59,40 @@ def describe_request(digest: str, record: ProjectRecord) -> str:
     return sanitize_text(f"project {format_project(record.name, digest)}{sender}{asks}")
 
 
+def name_subject(subject: str) -> str:
+    """Return the name of a request's purpose or image in plain words."""
+    if purpose := load_purposes().get(subject):
+        return purpose.title
+    if subject.startswith(DIGEST_SCHEME):
+        return f"the code {subject[: len(DIGEST_SCHEME) + SHORT_DIGITS]}"
+    return subject.replace("program:", "the program ")
+
+
+def describe_consent_request(record: ConsentRecord) -> str:
+    """Describe who asks to use which dataset for what, as a noun phrase without the label."""
+    request, users = record.request, ", ".join(filter(None, record.requesters))
+    sender = f" from {users}" if users else ""
+    use = f"to use {request.dataset} for {name_subject(request.subject)}"
+    return sanitize_text(f"request {request.id[:SHORT_DIGITS]}{sender} {use}")
+
+
 class ProjectAnnouncer(PeriodicTask):
-    """A watcher that sends one alert for each version that waits for the owner's decision.
+    """A watcher that sends one alert for each project or request that waits for the owner.
 
     It reads the channels again whenever they change, so that the owner need not restart anything.
     """
 
-    def __init__(self, state_dir: Path, device: str, clock: Callable[[], float]) -> None:
-        """Set up the watcher of one proplet's projects."""
+    def __init__(
+        self,
+        state_dir: Path,
+        device: str,
+        clock: Callable[[], float],
+        consents: ConsentStore | None = None,
+    ) -> None:
+        """Set up the watcher of one proplet's projects, and of its requests for consent."""
         super().__init__(POLL_S, "announcements", self.poll)
         self._state, self._device, self._clock = state_dir.absolute(), device, clock
-        self._store = ProjectStore(state_dir)
+        self._store, self._consents = ProjectStore(state_dir), consents
         self._dispatcher: AlertDispatcher | None = None
         self._settings: AlertSettings | None = None
         self._stamp: object = None
@@ -81,10 +109,15 @@ class ProjectAnnouncer(PeriodicTask):
             self._dispatcher.stop()
 
     def poll(self) -> None:
-        """Announce the versions that have begun to wait, if the projects or channels changed."""
-        files = (self._store.records_file, self._store.decisions_file, self._state / CHANNELS_FILE)
-        stamp = tuple(map(_stamp, files))
-        if stamp == self._stamp or stamp[0] is None:
+        """Announce what has begun to wait, if the requests, decisions or channels changed."""
+        projects = self._store
+        received = [
+            projects.records_file,
+            *([self._consents.records_file] if self._consents else []),
+        ]
+        settings = (projects.decisions_file, projects.trust_file, self._state / CHANNELS_FILE)
+        stamp = tuple(map(_stamp, (*received, *settings)))
+        if stamp == self._stamp or not any(stamp[: len(received)]):
             return
         try:
             self._announce()
@@ -97,27 +130,33 @@ class ProjectAnnouncer(PeriodicTask):
     def _announce(self) -> None:
         if (dispatcher := self._update_dispatcher()) is None:
             return
-        decisions, file = self._store.decisions(), self._store.root / _ANNOUNCED_FILE
-        records = self._store.records()
-        waiting = {
-            digest: record
-            for digest, record in records.items()
-            if decisions.state_of(digest, record) is ProjectState.PENDING
-            and not decisions.is_superseded(digest, records)
-        }
+        file, folder = self._store.root / _ANNOUNCED_FILE, shlex.quote(str(self._state.parent))
+        waiting = {key: (text, target) for key, text, target in self._list_waiting()}
         announced: list[str] = []
         with suppress(FileNotFoundError, ValueError):
             announced = json.loads(file.read_bytes())
-        folder = shlex.quote(str(self._state.parent))
-        for digest, record in waiting.items():
-            if digest not in announced:
+        for key, (text, target) in waiting.items():
+            if key not in announced:
                 dispatcher.send(
-                    f"{self._device} needs your decision on {describe_request(digest, record)}. "
+                    f"{self._device} needs your decision on {text}. "
                     f"On that device, run `roost device page --dir {folder}`, or "
-                    f"`roost program review {record.name} --dir {folder}`"
+                    f"`roost program review {target} --dir {folder}`"
                 )
         if announced != [*waiting]:
+            file.parent.mkdir(exist_ok=True)
             write_atomic(file, json.dumps([*waiting]).encode())
+
+    def _list_waiting(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the key, the description and the review's argument of everything that waits."""
+        decisions, records = self._store.decisions(), self._store.records()
+        for digest, record in records.items():
+            is_pending = decisions.state_of(digest, record) is ProjectState.PENDING
+            if is_pending and not decisions.is_superseded(digest, records):
+                yield digest, describe_request(digest, record), record.name
+        for stored in self._consents.requests() if self._consents else ():
+            if stored.state is ConsentState.PENDING:
+                key = f"{stored.id} {stored.record.at}"
+                yield key, describe_consent_request(stored.record), format_ids([stored])
 
     def _update_dispatcher(self) -> "AlertDispatcher | None":
         """Return a running dispatcher for the current channels, or None if there are none."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from roost.agent.events import AttemptEvent, Trigger
+from roost.protocol.task.consent import ConsentStatus
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
@@ -73,6 +74,7 @@ class AllowedProgramsReported:
         runtimes: The runtimes that are available for them.
         memory_limits: The limits that the owner set, as pairs of program name and MiB.
         projects: The state of each received project.
+        consents: The state of each request for the owner's consent.
     """
 
     at: float
@@ -80,6 +82,7 @@ class AllowedProgramsReported:
     runtimes: tuple[str, ...]
     memory_limits: tuple[tuple[str, int], ...] = ()
     projects: tuple[ProjectStatus, ...] = ()
+    consents: tuple[ConsentStatus, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

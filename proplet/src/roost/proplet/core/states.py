@@ -8,6 +8,7 @@ from roost.proplet.core.events import (
     DataMountsReported,
     PrivacyBudgetsReported,
 )
+from roost.protocol.task.consent import ConsentStatus
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.privacy_budgets import Budget
@@ -32,6 +33,7 @@ class ConnectionState:
         runtimes: The runtimes that are available for those programs.
         memory_limits: The limits that the owner set, as pairs of program name and MiB.
         projects: The state of each received project.
+        consents: The state of each request for the owner's consent.
         presence: The last presence published on this connection, or None if there is none.
         is_presence_pending: Whether a timer is set to publish the current task list.
         sharing: The tasks that currently share messages with other devices.
@@ -51,6 +53,7 @@ class ConnectionState:
     runtimes: tuple[str, ...] = ()
     memory_limits: tuple[tuple[str, int], ...] = ()
     projects: tuple[ProjectStatus, ...] = ()
+    consents: tuple[ConsentStatus, ...] = ()
     presence: Presence | None = None
     is_presence_pending: bool = False
     sharing: tuple[str, ...] = ()
@@ -79,6 +82,7 @@ class ConnectionState:
             runtimes=event.runtimes,
             memory_limits=event.memory_limits,
             projects=event.projects,
+            consents=event.consents,
         )
 
     def fill_presence(self, card: Presence) -> Presence:
@@ -94,6 +98,7 @@ class ConnectionState:
             "budgets": dict(self.budgets),
             "programs": self.programs,
             "projects": self.projects or None,
+            "consents": self.consents or None,
             "program_memory_mb": dict(self.memory_limits) or card.program_memory_mb,
             "runtimes": runtimes,
         }

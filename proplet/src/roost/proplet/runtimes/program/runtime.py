@@ -13,11 +13,13 @@ from typing import Final
 from roost.chassis.logs import get_logger
 from roost.images.cancellation import CancelToken
 from roost.images.signature import TrustedKey
+from roost.projects.errors import ProjectError
 from roost.proplet.device_resources import disk_available_mb
 from roost.proplet.errors import (
     DataRefusedError,
     ImageRefusedError,
     ImageUnavailableError,
+    ProjectWithdrawnError,
     UnknownMountError,
 )
 from roost.proplet.guest import GuestOutcome, Stopper
@@ -25,6 +27,7 @@ from roost.proplet.guest.cross_platform_process import environ_without_roost
 from roost.proplet.guest.output_capture import OnProgress, OutputCapture
 from roost.proplet.guest.process import WorkerLimits, WorkerResult
 from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
+from roost.proplet.runtimes.consent.inbox import ConsentInbox
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
@@ -47,6 +50,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
 from roost.proplet.runtimes.program.permission_hints import NO_SETUP, ProjectSetup
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
 from roost.proplet.runtimes.program.project_launch import ProjectLaunch, plan_launch
+from roost.proplet.runtimes.program.project_records import Decisions
 from roost.proplet.runtimes.program.project_staging import has_launcher, stage_project
 from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
@@ -70,7 +74,7 @@ from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
 from roost.protocol.task.release import UPDATE
 from roost.protocol.task.report import FailureReason
-from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
+from roost.protocol.task.runtimes import CONSENT_IMAGE, DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
 from roost.wire.ids import DERIVED_SEPARATOR
 
 _MB: Final = 1024 * 1024
@@ -99,6 +103,7 @@ class ProgramRuntime:
         builtins: Roost's built-in programs by name, which the owner's settings enable.
         guarded: Returns the mounts whose rules a task-supplied script must not bypass.
         inbox: The built-in program that receives projects, or None.
+        consents: The built-in program that receives requests for consent, or None.
         layers: The writable layers, or None to discard a project's files with its process.
         secret_file: The file with the device's secret, or None to give programs no secrets.
         public_seeds: Whether the owner allows public seeds for all programs.
@@ -117,6 +122,7 @@ class ProgramRuntime:
     builtins: dict[str, RunnableImage] = field(default_factory=dict)
     guarded: Callable[[], Sequence[str]] = tuple
     inbox: RunnableImage | None = None
+    consents: ConsentInbox | None = None
     layers: LayerStore | None = None
     secret_file: Path | None = None
     public_seeds: bool = False
@@ -172,6 +178,8 @@ class ProgramRuntime:
             return self.builtins[name]
         if reference == DELIVERY_IMAGE and self.inbox is not None:
             return self.inbox
+        if reference == CONSENT_IMAGE and self.consents is not None:
+            return self.consents
         allowed = self.files.current()
         if allowed.broken is not None:
             raise ImageRefusedError(
@@ -180,7 +188,7 @@ class ProgramRuntime:
             )
         entry = allowed.entries.get(name)
         if entry is None:
-            raise ImageRefusedError(_explain_not_allowed(reference, allowed.entries))
+            raise self._refuse_unlisted(reference, allowed.entries)
         for path in (entry.folder, entry.command[0]):
             if not os.path.exists(path):  # noqa: PTH110 - the paths are strings
                 raise ImageUnavailableError(
@@ -201,6 +209,18 @@ class ProgramRuntime:
         program.require_sandbox_or_consent()
         return program
 
+    def _refuse_unlisted(self, reference: str, allowed_names: Iterable[str]) -> ImageRefusedError:
+        """Return the refusal of a program that may not run, which names a withdrawal."""
+        store, digest = self.files.projects, project_digest(reference)
+        with suppress(ProjectError):
+            decisions = store.decisions() if store and digest else Decisions()
+            if digest and digest in decisions.rejected and digest in decisions.withdrawn:
+                return ProjectWithdrawnError(
+                    f"the device's owner withdrew the approval of project {digest[:SHORT_DIGITS]}; "
+                    "only the owner can approve it again"
+                )
+        return ImageRefusedError(_explain_not_allowed(reference, allowed_names))
+
     def _find_project(self, digest: str, entry: ProjectEntry) -> "Program":
         """Return a project with the wrapper that its owner set, if any (PROJ-080, PROJ-082)."""
         store = self.files.projects
@@ -208,7 +228,7 @@ class ProgramRuntime:
         decisions, record = store.decisions(), store.records().get(digest)
         approval = decisions.approval_of(digest, record) if record else None
         if approval is None:  # The owner has just withdrawn it.
-            raise ImageRefusedError(_explain_not_allowed(PROGRAM_SCHEME + digest, ()))
+            raise self._refuse_unlisted(PROGRAM_SCHEME + digest, ())
         advice = advise_project_consent(digest, approval, decisions)
         program = Program(digest, entry, self, consent_advice=advice)
         if not approval.wrapper:
