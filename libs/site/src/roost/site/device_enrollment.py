@@ -28,8 +28,10 @@ from roost.chassis.network.route import TUNNEL_VARIABLE, Proxy, TunnelRoute, pro
 from roost.chassis.one_time_tokens import digest
 from roost.client.errors import NoBroker, RoostError
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
+from roost.proplet.runtimes.consent.site_trust import is_site_trusted
 from roost.site.accounts.users import new_password
 from roost.site.device.machine_report import require_usable_folder
+from roost.site.device.site_trust import set_site_trust
 from roost.site.enrollment import (
     CA_PATH,
     JOIN_PATH,
@@ -262,6 +264,9 @@ def enroll(
         if reason := find_certificate_error(joined.name, key, joined.card, trust):
             raise RoostError(f"the site's key certificate for this device is invalid: {reason}")
     route = _route_settings(invitation, os.environ if stores_proxy else {})
+    is_new_site = not device.trusts_invitation_ca(invitation)
+    if is_new_site and is_site_trusted(device.state, by_setting=False):
+        set_site_trust(device.state, trusted=False)  # The owner trusted another site.
     settings = device.save_enrollment(joined, password, authority, route)
     if joined.card is not None:
         device.sum_keys.store_certificate(joined.card)

@@ -56,7 +56,7 @@ class _DeviceGroup(SectionedGroup, LazyGroup):
 @click.group(
     name="device",
     cls=_DeviceGroup,
-    sections={"On the device": "join page notify leave"},
+    sections={"On the device": "join page notify trust leave"},
     lazy={
         "label": ("devices.proplet_label", "label"),
         "leave": ("devices.proplet_leave", "leave_"),
@@ -65,6 +65,7 @@ class _DeviceGroup(SectionedGroup, LazyGroup):
         "phone": ("devices.phone", "group"),
         "remove": ("devices.device_remove", "remove"),
         "show": ("devices.device_show", "show"),
+        "trust": ("devices.device_trust", "trust"),
         "update": ("devices.proplet_update", "update"),
     },
 )
@@ -242,6 +243,12 @@ def invite(
 @click.argument("line")
 @device_folder_option
 @click.option("--run", is_flag=True, help="Start the proplet now, and run it until Ctrl-C.")
+@click.option(
+    "--trust-site",
+    is_flag=True,
+    help="Let the site's guests and projects use this device's data without your approval. Use it "
+    "if you own the site too.",
+)
 @device_alert_options
 @with_local_options
 def join(
@@ -252,6 +259,7 @@ def join(
     alert_url: tuple[str, ...],
     *,
     run: bool,
+    trust_site: bool,
 ) -> None:
     """Enroll this device as a proplet, using the invitation LINE.
 
@@ -268,7 +276,9 @@ def join(
             f"Wasmtime does not support this device's 32-bit system ({platform.machine()}): Roost "
             "needs a 64-bit system (aarch64 or x86-64), which a Raspberry Pi 3 or newer can run"
         )
+    from roost.proplet.runtimes.consent.site_trust import is_site_trusted  # noqa: PLC0415
     from roost.site import device_enrollment  # noqa: PLC0415 - not for `list`
+    from roost.site.device import site_trust  # noqa: PLC0415
     from roost.site.device.alert_channels import check_alert_urls  # noqa: PLC0415
     from roost.site.device.machine_report import report_limitations  # noqa: PLC0415
     from roost.site.invitations import InvitationUrl  # noqa: PLC0415
@@ -282,6 +292,9 @@ def join(
             f"another one, or choose another folder with --dir"
         )
     joined, settings = device_enrollment.enroll(device, invitation)
+    if trust_site:
+        site_trust.set_site_trust(device.state, trusted=True)
+    is_trusted = is_site_trusted(device.state, by_setting=False)
     report_limitations(call.out, device.state, is_service=not run)
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason  # noqa: PLC0415 - not for `list`
 
@@ -292,14 +305,29 @@ def join(
             fix = f"; change it with `roost device notify --dir {shlex.quote(str(device.root))}`"
             call.out.note(f"test alert, {answer}{'' if answer.is_delivered else fix}")
     steps = _format_steps_after_join(device, is_running=run)
+    terms = site_trust.FULL_TRUST if is_trusted else _describe_default_terms()
     call.out.result(
         {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
         f"This device is now the proplet {joined.name}, and can log in at "
-        f"{invitation.public_url or joined.broker}.\n{steps}",
+        f"{invitation.public_url or joined.broker}.\n{terms}\n{steps}",
     )
     if run:
         os.execve(sys.executable, [sys.executable, "-m", "roost.updater"],  # noqa: S606
                   {**os.environ, **settings})  # fmt: skip
+
+
+def _describe_default_terms() -> str:
+    """Return what may leave a dataset before its owner has decided anything."""
+    from roost.chassis.installed_purposes import load_purposes  # noqa: PLC0415 - not for `list`
+
+    lines = ["Without asking you, the site may use your data only for:"]
+    for purpose in (purpose for purpose in load_purposes() if purpose.is_default):
+        limits = [f"in a secure sum of at least {purpose.sum_of} devices"] if purpose.sum_of else []
+        if count := (purpose.settings or {}).get("min_count"):
+            limits.append(f"about at least {count} people")
+        only = f"; only {', '.join(limits)}" if limits else ""
+        lines.append(f"- {purpose.title}, which sends {purpose.leaves}{only}")
+    return "\n".join((*lines, "Everything else waits for your approval."))
 
 
 def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str:
@@ -324,7 +352,7 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
         f"Start the proplet as a service: {service}\n"
         f"   or until Ctrl-C: {format_foreground_command(device.settings)}"
     )
-    page = f"Review projects and download models: {roost} device page --dir {folder}"
+    page = f"Review requests and download models: {roost} device page --dir {folder}"
     if is_running:
         later = f"To run it after reboots, press Ctrl-C, and start it as a service: {service}"
         return f"{later}\nNext, in another terminal:\n1. {data}\n2. {page}"

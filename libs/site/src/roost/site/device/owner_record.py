@@ -14,7 +14,8 @@ from roost.client.errors import UsageError
 from roost.proplet.adapters.data.rules_file import LOCAL_BROKER_FILE_NAME
 from roost.proplet.adapters.logs.egress_log import EgressLogGap, read_egress_log
 from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
-from roost.site.device import allowed_programs, http_grants, local_broker, mount_rules
+from roost.site.device import allowed_programs, http_grants, local_broker, mount_rules, site_trust
+from roost.site.device.consent_decisions import DeviceConsents
 from roost.site.device.dataset_returns import find_returned_datasets, store_returned_datasets
 from roost.site.device.decision_history import (
     Decision,
@@ -136,9 +137,11 @@ def _as_text_cell(value: str) -> str:
 
 
 def _read_histories(proplet: LocalProplet) -> Iterator[Decision]:
-    projects = DeviceProjects(proplet)
+    projects, consents = DeviceProjects(proplet), DeviceConsents(proplet)
     readers: dict[Path, Callable[[Path], Settings]] = {
         projects.store.decisions_file: lambda _: projects.describe(projects.decisions()),
+        projects.store.trust_file: site_trust.read_settings,
+        consents.store.decisions_file: consents.read_settings,
         proplet.rules: mount_rules.read_settings,
         proplet.rules.with_name(LOCAL_BROKER_FILE_NAME): local_broker.read_settings,
     }

@@ -32,7 +32,7 @@ from roost.site.device.machine_report import require_usable_folder
 from roost.site.state_dir import StateDir, lock_holder_pid
 
 WITHDRAWN: Final = "withdrawn"
-_MAX_DECISIONS: Final = 1000
+MAX_DECISIONS: Final = 1000
 _PLAN_TIMEOUT_S: Final = 300
 _RESPONSE_TIMEOUT_S: Final = 30
 _POLL_S: Final = 0.1
@@ -74,7 +74,7 @@ class Version:
 
     def read(self) -> Bundle:
         """Read the bundle into memory, verifying its digest."""
-        with _as_usage_error():
+        with as_usage_error():
             return read_bundle(self.device.store.bundle_file(self.digest), self.digest)
 
     def find_last_approved(self) -> "Version | None":
@@ -153,12 +153,12 @@ class DeviceProjects:
 
     def decisions(self) -> Decisions:
         """Return the owner's decisions."""
-        with _as_usage_error():
+        with as_usage_error():
             return self.store.decisions()
 
     def versions(self) -> list[Version]:
         """Return the stored versions, oldest first."""
-        with _as_usage_error():
+        with as_usage_error():
             decisions, records = self.store.decisions(), self.store.records()
         return [
             Version(self, d, record, decisions.state_of(d, record)) for d, record in records.items()
@@ -244,6 +244,7 @@ class DeviceProjects:
             return {
                 "approved": {key: approvals[key] for key in _append(old.approved, digest)},
                 "rejected": tuple(key for key in old.rejected if key != digest),
+                "withdrawn": tuple(key for key in old.withdrawn if key != digest),
             }
 
         self._change(add)
@@ -263,11 +264,15 @@ class DeviceProjects:
 
     def reject(self, digest: str) -> None:
         """Reject a version, or withdraw its approval."""
+        could_run = False
+        with suppress(UsageError):  # A damaged file must not prevent a withdrawal.
+            could_run = any(v.digest == digest and v.approval for v in self.versions())
         self._change(
             lambda old: {
                 "approved": {key: value for key, value in old.approved.items() if key != digest},
                 "extensions": {key: item for key, item in old.extensions.items() if key != digest},
                 "rejected": _append(old.rejected, digest),
+                "withdrawn": _append(old.withdrawn, digest) if could_run else old.withdrawn,
             }
         )
 
@@ -323,14 +328,14 @@ class DeviceProjects:
                 return version
             if lock_holder_pid(self.proplet.state) is not None:
                 running_at = time.monotonic()
-            with _as_usage_error():  # Wake a proplet that became idle just as the owner decided.
+            with as_usage_error():  # Wake a proplet that became idle just as the owner decided.
                 self.store.decisions_file.touch()
             time.sleep(_POLL_S)
         return None
 
     def _change(self, changes: Callable[[Decisions], dict[str, object]]) -> None:
         require_usable_folder(self.store.decisions_file)
-        with lock_for_edit(self.store.decisions_file) as file, _as_usage_error():
+        with lock_for_edit(self.store.decisions_file) as file, as_usage_error():
             old = self.store.decisions()
             new = old.model_copy(update=changes(old))
             record_change(file, self.describe(old), self.describe(new, old))
@@ -347,6 +352,12 @@ def find_devices(state: StateDir, name: str | None, folder: Path | None) -> list
     ]
 
 
+def parse_digest(text: str | None) -> str | None:
+    """Return the digits of a whole or abbreviated digest, or None if the text is not one."""
+    match = _DIGEST.fullmatch(text or "")
+    return match[1] if match else None
+
+
 def find_versions(devices: Sequence[DeviceProjects], wanted: str | None) -> list[Version]:
     """Return the stored versions with a project's name or a digest; for None, all.
 
@@ -354,11 +365,11 @@ def find_versions(devices: Sequence[DeviceProjects], wanted: str | None) -> list
         UsageError: If an abbreviated digest is ambiguous, counting versions reviewed earlier.
     """
     versions = [version for device in devices for version in device.versions()]
-    if (match := _DIGEST.fullmatch(wanted or "")) is None:
+    if (prefix := parse_digest(wanted)) is None:
         return [version for version in versions if wanted in (None, version.record.name)]
     decisions = [device.decisions() for device in devices]
     reviewed = (digest for each in decisions for digest in (*each.reviewed, *each.shown_plans))
-    digests = {d for d in (*reviewed, *(v.digest for v in versions)) if d.startswith(match[1])}
+    digests = {d for d in (*reviewed, *(v.digest for v in versions)) if d.startswith(prefix)}
     if len(digests) > 1:
         raise UsageError(f"{wanted} is ambiguous; specify one of {', '.join(sorted(digests))}")
     return [version for version in versions if version.digest in digests]
@@ -371,7 +382,7 @@ def find_reviewed(devices: Sequence[DeviceProjects], wanted: str | None) -> list
         UsageError: If there is none. A version that arrived after the review is never chosen.
     """
     versions = find_versions(devices, wanted)
-    if not _DIGEST.fullmatch(wanted or ""):
+    if parse_digest(wanted) is None:
         versions = [v for v in versions if v.digest == v.device.find_last_reviewed(wanted)]
         versions = [v for v in versions if v.state is not ProjectState.REJECTED]
     if not versions:
@@ -406,7 +417,7 @@ def read_signer_key(file: Path) -> tuple[str, str]:
     """Return the fingerprint and PEM text of a public key. Raise `UsageError` if it is invalid."""
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415 - 20 MB
 
-    with _as_usage_error():
+    with as_usage_error():
         (trusted,) = load_keys([file])
     pem = trusted.key.public_bytes(
         serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -415,11 +426,12 @@ def read_signer_key(file: Path) -> tuple[str, str]:
 
 
 def _append(digests: Collection[str], digest: str) -> tuple[str, ...]:
-    return (*(other for other in digests if other != digest), digest)[-_MAX_DECISIONS:]
+    return (*(other for other in digests if other != digest), digest)[-MAX_DECISIONS:]
 
 
 @contextmanager
-def _as_usage_error() -> Iterator[None]:
+def as_usage_error() -> Iterator[None]:
+    """Raise the errors of the proplet's files and keys in a block as `UsageError`."""
     try:
         yield
     except (ProjectError, InvalidKeyError, OSError) as error:

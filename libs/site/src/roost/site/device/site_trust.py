@@ -18,7 +18,7 @@ from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.machine_report import require_usable_folder
 
-_FULL: Final = (
+FULL_TRUST: Final = (
     "You trust the site: its guests and projects run without your approval, and may read and send "
     "any dataset that has no terms of its own. Your own terms and privacy budgets still apply."
 )
@@ -37,7 +37,7 @@ def describe_trust(proplet: LocalProplet) -> str | None:
     """Return what a proplet's trust in its site allows, in sentences; None if it has no trust."""
     if not trusts_site(proplet):
         return None
-    return _FULL if _read(proplet.state).trusted else _DATASETS_ONLY
+    return FULL_TRUST if _read(proplet.state).trusted else _DATASETS_ONLY
 
 
 def set_site_trust(state_dir: Path, *, trusted: bool, no_sandbox: bool = False) -> None:

@@ -107,6 +107,7 @@ class ProjectRecord(_Stored):
         attachments: The digest of its attachments, or None.
         requested_by: The user who last sent it, as verified by the broker; None if unknown.
         delivery: The id of the task that last delivered it.
+        received_at: The Unix time of its first delivery; None if that was before 0.7.0.
         signatures: Its unverified signatures, in base64.
         signers: The known signers that made one of them.
         attempted: The approval under which an installation last finished.
@@ -127,6 +128,7 @@ class ProjectRecord(_Stored):
     attachments: Digest | None = None
     requested_by: str | None = None
     delivery: str | None = None
+    received_at: float | None = None
     signatures: tuple[str, ...] = ()
     signers: tuple[str, ...] = ()
     attempted: Approval | None = None

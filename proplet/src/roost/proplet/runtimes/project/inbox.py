@@ -2,6 +2,7 @@
 
 import base64
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -95,7 +96,7 @@ class ProjectInbox:
         attachments = manifest.attachments
         with self._store_attachments(attachments, stopper), self.store.edit_records() as records:
             write_atomic(self.store.bundle_file(digest), file.read_bytes())
-            record = records.pop(digest, None) or ProjectRecord(**requests)
+            record = records.pop(digest, None) or ProjectRecord(**requests, received_at=time.time())
             signatures = self._retain(digest, (*_read_signature(inputs), *record.signatures))
             records[digest] = record.model_copy(
                 update={
