@@ -10,7 +10,6 @@ from roost.tables import InputColumn, OutputColumn, Schema
 
 from tests.coordinator.world import version
 from tests.support.partial_requests import partial_request
-from tests.upgrade.test_guests import EARLIER, card, images
 
 PRIVATE = {"dp_sgd": {"noise": 1, "rate": 0.1, "steps": 1, "clip": 1, "count_noise": 1}}
 
@@ -41,12 +40,6 @@ def test_a_request_that_omits_an_explicit_setting_is_no_repeat():
     given, sent = {"dataset": "d"}, {"hyperparams": {"dataset": "d", "lr": 0.5}}
     with pytest.raises(RoostError, match="hyperparams was"):
         reject_conflicting_request("experiment", "e", {"hyperparams": given}, sent)
-
-
-@pytest.mark.parametrize("name", ["auc", "class_weight"])
-def test_an_earlier_guest_is_never_asked(name):
-    with pytest.raises(UsageError, match=f"does not support the hyperparameter {name}"):
-        images(card("b", EARLIER[1]), hyperparams={name: True})
 
 
 @pytest.mark.parametrize(

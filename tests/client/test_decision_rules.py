@@ -35,7 +35,7 @@ from tests.client_wasm.test_serving import serve
 from tests.coordinator.core.test_result_table import run_rounds, start_experiment
 from tests.coordinator.world import version
 from tests.support.partial_requests import partial_request
-from tests.upgrade.test_guests import EARLIER
+from tests.upgrade.test_guests import PREVIOUS, RETIRED
 
 AGES = [-2.0, 0.0, 1.0, 2.0, 5.0]
 
@@ -320,16 +320,16 @@ def test_a_model_is_not_configured_while_an_experiment_trains_it(site):
     [
         ({}, True),
         ({"image": default_image()}, False),
-        ({"image": EARLIER[0]}, False),
+        ({"image": PREVIOUS}, False),
         ({"state": TaskStatus.CANCELLED}, False),
         ({"followed_inputs": None}, False),
     ],
 )
 def test_a_service_with_an_earlier_guest_is_mentioned(site, fields, is_warned):
     alias = SimpleNamespace(topic=PRODUCTION_MODEL.template.format(name="m"))
-    service = {"image": EARLIER[1], "state": TaskStatus.RUNNING, "followed_inputs": [alias]}
+    service = {"image": RETIRED, "state": TaskStatus.RUNNING, "followed_inputs": [alias]}
     site.tasks = [TaskState.model_construct(**service | fields)]
     site.configure(0.02, "died")
     rule, *warnings = site.notes
     assert rule == "fl/models/m_v2 predicts 'died' if its probability is at least 0.02"
-    assert ["ignores the threshold" in note for note in warnings] == [True] * is_warned
+    assert ["may ignore the threshold" in note for note in warnings] == [True] * is_warned

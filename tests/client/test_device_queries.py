@@ -4,11 +4,8 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from roost.client.requests.guest_compatibility import earlier_guest_images, recent_guest_images
 from roost.client.tabular import device_queries
 from roost.protocol.task.state import TaskStatus
-
-from tests.upgrade.test_guests import card
 
 
 @pytest.mark.parametrize(
@@ -28,19 +25,3 @@ def test_a_device_that_has_received_a_query_gets_time_to_merge_its_rows(monkeypa
     assert wire.next.call_args.args == (wait_s,)
     assert wire.publish.call_args.args[1].deadline_s == 150
     assert replies.problems == {"a": f"no response within {wait_s} s"}
-
-
-@pytest.mark.parametrize("query", ["classes", "categories", "survey"])
-def test_a_device_that_allows_only_the_guest_of_0_4_is_not_surveyed(monkeypatch, query):
-    """TABLE-080. Regression: the guest did not know the query, so its task failed."""
-    of_0_5, of_0_4, *_ = earlier_guest_images()
-    cards = [card("a", of_0_4), card("b", of_0_5), card("c")]
-    monkeypatch.setattr(device_queries, "list_retained", lambda *_: cards)
-    wire = Mock(**{"next.return_value": None})
-    replies = device_queries.query_devices(
-        wire, device_queries.TableQuery(query), "train", ["a", "b", "c"], 30
-    )
-    requests = [call.args[1] for call in wire.publish.call_args_list]
-    images = " ".join(recent_guest_images())
-    assert [(task.proplet, task.image) for task in requests] == [("b", images), ("c", images)]
-    assert "a" in replies.refused

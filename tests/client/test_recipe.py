@@ -8,10 +8,6 @@ import pytest
 from roost.client.errors import RoostError
 from roost.client.requests import model_defaults, recipe
 from roost.client.requests.defaults import default_image
-from roost.client.requests.guest_compatibility import (
-    add_fallback_guest_images,
-    earlier_guest_images,
-)
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.tabular.model_builder import model_from_schema
 from roost.client.trees import devices as tree_devices
@@ -41,13 +37,6 @@ def device(name, **fields):
     return Presence(proplet_id=name, status=PresenceStatus.ONLINE, boot_id="b", **usual | fields)
 
 
-def allowing(prefix):
-    """Return a device whose owner allows only one released guest."""
-    (image,) = (name for name in earlier_guest_images() if f"/{prefix}" in name)
-    readers = {"train": {f"sha256:{image.rpartition('/')[2]}": 0}}
-    return device("b", guarded=("train",), readers=readers)
-
-
 @pytest.fixture
 def complete(monkeypatch):
     def run(other=None, metadata=METADATA, notes=None, **fields):
@@ -59,7 +48,7 @@ def complete(monkeypatch):
         request = recipe.apply_recipe(
             None, partial_request(REQUEST | fields), BASE, frozenset(), tell
         )
-        return add_fallback_guest_images(request, cards).fields
+        return request.fields
 
     return run
 
@@ -78,22 +67,8 @@ def test_a_single_round_gets_its_settings(complete):
     assert {"seed": 1, "lr": 0.075, "max_grad_norm": 2}.items() <= request["hyperparams"].items()
 
 
-@pytest.mark.parametrize(
-    ("other", "parts"),
-    [
-        (allowing("194a8a96c5a1"), ALL),
-        (allowing("701c8990fe10"), ["equal_steps", "scaffold"]),
-        (allowing("db9afb645da0"), []),
-        (device("b", labels={"kind": "phone"}), []),
-    ],
-)
-def test_a_device_with_an_earlier_guest_still_takes_part(complete, other, parts):
-    request = complete(other, experiment_id="e")
-    images = request["task_wasm_image"].split()
-    assert request["recipe"] == parts
-    assert any(other.may_read("train", image) for image in images)
-    earlier = [can for image, can in earlier_guest_images().items() if image in images]
-    assert all("max_grad_norm" in can.hyperparams for can in earlier) == ("clipping" in parts)
+def test_a_phone_rules_out_the_optional_parts(complete):
+    assert complete(device("b", labels={"kind": "phone"}), experiment_id="e")["recipe"] == []
 
 
 def test_own_settings_turn_the_recipe_off_and_say_so(complete):

@@ -4,16 +4,17 @@ import pytest
 from roost.client.mqtt.connection import image_reference
 from roost.client.requests.sum_encoding import choose_sum_encoding
 from roost.client_wasm import guest_digest
+from roost.client_wasm.images import training_images
+from roost.protocol.round.feature_compatibility import SITE_IMAGE
 from roost.protocol.task.owner_policy import MountPolicy
-from roost.protocol.task.presence import Presence, PresenceStatus, Resources
+from roost.protocol.task.presence import Presence, PresenceStatus
 
 from tests.support.partial_requests import partial_request
 
 GUEST = image_reference(guest_digest())
-BOTH = f"{GUEST} {image_reference('a' * 64)}"
-OLD_GUEST_ONLY = {"guarded": ("train",), "readers": {"train": {"sha256:" + "a" * 64: 3}}}
+BOTH = " ".join(training_images())
+FOREIGN = f"{GUEST} {image_reference('a' * 64)}"
 PAGE = {"labels": {"kind": "phone"}, "max_output_mb": 321}
-APP = {**PAGE, "resources": Resources(cpus=2, memory_mb=2048, arch="arm64")}
 FIXED_LENGTH = {"policies": {"train": (MountPolicy(images=("*",), numbers=660),)}}
 
 
@@ -22,23 +23,12 @@ FIXED_LENGTH = {"policies": {"train": (MountPolicy(images=("*",), numbers=660),)
     [
         (GUEST, {}, False, ("wide", GUEST)),
         ("program:train", {}, False, (None, "program:train")),
-        (BOTH, {}, False, (None, BOTH)),
-        (BOTH, {}, True, ("wide", GUEST)),
-        (BOTH, OLD_GUEST_ONLY, True, (None, BOTH)),
+        (BOTH, {}, False, ("wide", BOTH)),
+        (f"{SITE_IMAGE} {BOTH}", {}, False, (None, f"{SITE_IMAGE} {BOTH}")),
+        (f"{SITE_IMAGE} {BOTH}", {}, True, ("wide", BOTH)),
         (GUEST, FIXED_LENGTH, True, ("compatible", GUEST)),
-        (BOTH, APP, True, (None, BOTH)),
-        (BOTH, {**APP, "built_in_images": (guest_digest(),)}, True, ("wide", GUEST)),
     ],
-    ids=[
-        "guest",
-        "script",
-        "fallback",
-        "frozen",
-        "frozen with an old guest",
-        "fixed length",
-        "old app",
-        "app",
-    ],
+    ids=["guest", "script", "both guests", "child site", "frozen", "fixed length"],
 )
 def test_encoding_follows_from_the_images_and_policies(images, device, is_frozen, expected):
     presence = Presence(proplet_id="a", status=PresenceStatus.ONLINE, boot_id="b", **device)
@@ -61,11 +51,10 @@ def test_plain_rounds_and_explicit_choices_are_unchanged(fields):
         (GUEST, PAGE, True, "wide"),
         (GUEST, PAGE, False, None),
         (GUEST, {}, True, None),
-        (GUEST, APP, True, None),
-        (BOTH, PAGE, True, None),
+        (FOREIGN, PAGE, True, None),
         (GUEST, {**PAGE, "max_output_mb": 1024}, True, None),
     ],
-    ids=["phone", "nothing frozen", "no phone", "old app", "old guest", "small enough"],
+    ids=["phone", "nothing frozen", "no phone", "own guest", "small enough"],
 )
 def test_script_does_not_make_phones_exceed_their_upload_limit(guests, device, is_frozen, expected):
     presence = Presence(proplet_id="a", status=PresenceStatus.ONLINE, boot_id="b", **device)
@@ -76,7 +65,7 @@ def test_script_does_not_make_phones_exceed_their_upload_limit(guests, device, i
         [presence],
         "train",
         lambda: is_frozen,
-        has_fallbacks=False,
+        is_default_image=False,
         parameters=23_000_000,
     )
     assert (chosen.sum_encoding, chosen.task_wasm_image) == (expected, images)

@@ -9,14 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.client.formatting.quantities import format_rough_duration
-from roost.client.requests.guest_compatibility import earlier_guest_images, table_query_images
 from roost.client.state.accuracy_trend import detect_trend
 from roost.client.state.read_model import ReadModel
+from roost.client_wasm.images import training_images
 from roost.dashboard.core.model_version_history import experiment_version_history
 from roost.protocol.task.report import Usage
 from roost.wire.quantities import format_size
 
 from tests.support.model_versions import version
+from tests.upgrade.test_guests import RELEASED
 
 from .conftest import DashboardHarness
 from .messages import (
@@ -256,7 +257,7 @@ def test_experiment_list_shows_settings_that_differ_from_the_majority(
 def test_the_program_of_an_experiment_is_named_without_its_fallbacks(
     harness: DashboardHarness,
 ) -> None:
-    images = {"a": table_query_images(), "b": f"program:{'c' * 64}", "c": "program:train"}
+    images = {"a": " ".join(training_images()), "b": f"program:{'c' * 64}", "c": "program:train"}
     for name, image in images.items():
         harness.publish(experiment(name, order={"task_wasm_image": image}))
     assert sorted(item["differs"]["Program"] for item in harness.get("experiments")["items"]) == [
@@ -267,8 +268,7 @@ def test_the_program_of_an_experiment_is_named_without_its_fallbacks(
 
 
 def test_every_release_of_the_guest_is_named_as_built_in(harness: DashboardHarness) -> None:
-    """After rebuilding the guest, add its digest to `experiment_settings`."""
-    for number, image in enumerate([table_query_images(), *earlier_guest_images()]):
+    for number, image in enumerate([" ".join(training_images()), *RELEASED.values()]):
         harness.publish(experiment(f"e{number}", order={"task_wasm_image": image}))
     programs = [item["settings"]["Program"] for item in harness.get("experiments")["items"]]
     assert all(program.startswith("the built-in trainer") for program in programs)
@@ -293,8 +293,12 @@ def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) 
 def test_an_earlier_release_of_the_built_in_guest_is_a_difference(
     harness: DashboardHarness,
 ) -> None:
-    old = f"blob:operator/{'53a08cc825d6':0<64}"
-    for name, image in {"a": table_query_images(), "b": table_query_images(), "c": old}.items():
+    old = RELEASED["30ccddfa"]
+    for name, image in {
+        "a": " ".join(training_images()),
+        "b": " ".join(training_images()),
+        "c": old,
+    }.items():
         harness.publish(experiment(name, order={"task_wasm_image": image}))
     items = harness.get("experiments")["items"]
     for field in ("settings", "differs"):

@@ -16,6 +16,7 @@ from typing import IO, Any
 import pytest
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection
 from roost.client.mqtt.reachability import is_port_open
+from roost.client_wasm.images import PREVIOUS_TRAINING_DIGEST
 from roost.protocol.round.messages import CoordinatorState, ModelIndex
 from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE
@@ -32,8 +33,6 @@ from tests.support.processes import Process
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
-
-FIRST_GUEST = "980de94c756b0b1aade12d0d58cbd48b14333c2d7ba88b6982070cb7ec63eab3"
 
 
 @contextmanager
@@ -58,13 +57,11 @@ def readiness(broker: BrokerLaunchPlan, images: Path) -> Iterator[IO[str]]:
             process.kill()
 
 
-def test_first_released_training_guest_stays_available(
-    broker: BrokerLaunchPlan, tmp_path: Path
-) -> None:
-    """Requests copied from the first README reference this guest by digest."""
-    topic = BLOB_MANIFEST.format(owner=OPERATOR, sha256=FIRST_GUEST)
+def test_the_previous_training_guest_is_offered(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
+    """The terms of a device that is one release behind name this guest by its digest."""
+    topic = BLOB_MANIFEST.format(owner=OPERATOR, sha256=PREVIOUS_TRAINING_DIGEST)
     with BrokerConnection.connect(broker.url) as wire, readiness(broker, tmp_path):
-        assert hashlib.sha256(wire.fetch(topic, DEADLINE_S)).hexdigest() == FIRST_GUEST
+        assert hashlib.sha256(wire.fetch(topic, DEADLINE_S)).hexdigest() == PREVIOUS_TRAINING_DIGEST
 
 
 def test_unadopted_models_are_reported_once_even_after_startup(

@@ -24,6 +24,17 @@ RELEASES = {
 }
 """The version of each released commit, oldest first."""
 *_, LAST_RELEASE = RELEASES
+TRAINING_GUESTS = {
+    "f7e1246": "980de94c756b0b1aade12d0d58cbd48b14333c2d7ba88b6982070cb7ec63eab3",
+    "aaa6c3a": "db9afb645da025d02e71c0125d628ddff095313d5d86e7aa19675ef8687428f6",
+    "d25cc5a": "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445",
+    "74215343": "194a8a96c5a1b1a6590436e59239325e00b3818e18f3329fe0c0007725ed954c",
+    "800f087e": "c2e725bee7937502cdb13a08d826b4044164292ef4764331119d068bf3fd29d0",
+    "30ccddfa": "53a08cc825d68846e09fe968dde902f536cb0f68cebce3fc0fabb966dd7c73bd",
+    "f58996fd": "9d3722d72800c958ba55e082279b45ef6d0030886a60daf6f520395d336ca24b",
+    "cc641a43c": "f70c2c60f085bdcf0e1956f9058032d0a65a9e45d3748d15a8c0067c8393fe12",
+}
+"""The digest of each release's training guest."""
 
 
 def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str:

@@ -1,162 +1,115 @@
-"""Requests list the training guests that owners allowed before an upgrade (RELEASE-008)."""
+"""Requests reach devices whose terms name the guest of an earlier release (RELEASE-008)."""
+
+import hashlib
 
 import pytest
-from roost.client.errors import UsageError
+from roost.chassis.installed_purposes import load_purposes
+from roost.client.errors import RoostError
+from roost.client.requests.built_in_guests import add_previous_guest, is_training_guest
 from roost.client.requests.defaults import default_image
-from roost.client.requests.guest_compatibility import (
-    GUEST_CAPABILITIES,
-    add_fallback_guest_images,
-    earlier_guest_images,
-    explain_guest_not_allowed,
-    table_query_images,
-)
-from roost.client.requests.sum_encoding import choose_sum_encoding
-from roost.client_wasm import guest_digest, released_guests
-from roost.protocol.round.model_types.graph import GRAPH
-from roost.protocol.round.model_types.trees import TREES
+from roost.client.requests.validation import check_devices
+from roost.client_wasm import guest_path
+from roost.client_wasm.images import guest_files, training_images
+from roost.coordinator.adapters.message_decoding import _capabilities
+from roost.coordinator.core.planning.device_readiness import unmet_requirements
+from roost.manager.core.handle import ManagerCore
+from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.presence import Presence, PresenceStatus, image_reader_id
 
+from tests.manager.core.test_runtimes import launch, started_images
+from tests.manager.world import EACH_BINDING, make_world
 from tests.support.partial_requests import partial_request
+from tests.support.releases import LAST_RELEASE, TRAINING_GUESTS
 
-*_, FOURTH, THIRD, SECOND, FIRST = EARLIER = list(earlier_guest_images())
+RELEASED = {release: f"blob:operator/{digest}" for release, digest in TRAINING_GUESTS.items()}
+PREVIOUS, RETIRED = RELEASED[LAST_RELEASE], RELEASED["f58996fd"]
 REQUEST = {
     "task_wasm_image": default_image(),
     "model_uri": "fl/models/m_v0",
     "participants": ["a", "b"],
     "k_of_n": 2,
 }
+DEFAULT_TERMS = {
+    "guarded": ("train",),
+    "default_terms": ("train",),
+    "default_policies": (MountPolicy(images=(image_reader_id(default_image()),)),),
+}
 
 
 def card(name, *allowed, **fields):
     policy = {"guarded": ("train",), "readers": {"train": {image_reader_id(i): 0 for i in allowed}}}
-    known = {"status": PresenceStatus.ONLINE, "release": "0.3", "mounts": ("train",)}
+    known = {"status": PresenceStatus.ONLINE, "release": "0.6.0", "mounts": ("train",)}
     return Presence(
         proplet_id=name, boot_id="b", **{**known, **(policy if allowed else {}), **fields}
     )
 
 
 def images(other, **request):
-    completed = add_fallback_guest_images(
-        partial_request({**REQUEST, **request}), [card("a"), other]
-    )
-    return completed.task_wasm_image.split(" ")
+    completed = add_previous_guest(partial_request({**REQUEST, **request}), [card("a"), other])
+    return tuple(completed.task_wasm_image.split(" "))
 
 
-def test_the_abilities_of_every_released_guest_are_declared():
-    """Otherwise data that only this guest may read would be locked out."""
-    assert {*released_guests()} == {*released_guests()[0].parent.glob("*.wasm")}
-    for path in released_guests():
-        abilities, code = (
-            GUEST_CAPABILITIES[path.stem.removeprefix("fl-client-")],
-            path.read_bytes(),
-        )
-        assert all(name.encode() in code for name in abilities.hyperparams)
-    assert SECOND in table_query_images().split(" ")
-    assert FIRST not in table_query_images().split(" ")
+def obstacles(image, device):
+    """Return why the coordinator leaves a device out of a stored experiment of this image."""
+    fields = {"experiment_id": "e", "rounds": 1, "task_wasm_image": image}
+    request = ExperimentStart.model_validate(REQUEST | fields, strict=False)
+    return list(unmet_requirements(request, _capabilities(device)))
 
 
-@pytest.mark.parametrize("other", [card("b"), card("b", default_image(), SECOND)])
-def test_no_fallback_is_added_if_every_device_allows_the_current_guest(other):
-    assert images(other) == [default_image()]
+def test_the_shipped_guests_are_those_of_this_release_and_the_previous_one():
+    files = guest_files()
+    assert {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in files.values()} == files
+    assert files.keys() == {digest for p in load_purposes() for digest in (p.guest, *p.peers)}
+    assert PREVIOUS in training_images()
+    assert {*guest_path().with_name("released").rglob("*.wasm")} <= {*files.values()}
+
+
+def test_every_released_training_guest_is_recognized():
+    assert is_training_guest(" ".join(RELEASED.values()))
+    assert not is_training_guest(f"{PREVIOUS} blob:operator/{'0' * 64}")
+
+
+@pytest.mark.parametrize("other", [card("b"), card("b", **DEFAULT_TERMS)])
+def test_only_the_current_guest_is_listed_if_every_device_allows_it(other):
+    assert images(other) == (default_image(),)
 
 
 @pytest.mark.parametrize(
     ("other", "fields"),
     [
-        (card("b", SECOND), {}),
+        (card("b", PREVIOUS), {}),
         (card("b", guarded=("train",)), {}),
-        (card("b", release=None), {}),
         (card("b", status=PresenceStatus.OFFLINE), {}),
-        (card("c", FIRST), {}),
-        (card("c", SECOND), {"participants": ["a"], "reserve": ["c"]}),
+        (card("c"), {}),
+        (card("c", PREVIOUS), {"participants": ["a"], "reserve": ["c"]}),
         (card("b"), {"cron": "0 2 * * *"}),
     ],
 )
-def test_earlier_guests_are_added_as_fallbacks_when_a_device_may_need_them(other, fields):
-    assert images(other, **fields) == [default_image(), *EARLIER]
+def test_the_previous_guest_is_listed_if_a_device_may_need_it(other, fields):
+    assert images(other, **fields) == training_images()
 
 
-@pytest.mark.parametrize(
-    ("allowed", "fields", "feature"),
-    [
-        (SECOND, {"update_type": "sum"}, "secure aggregation"),
-        (SECOND, {"epsilon": 3}, "differential privacy"),
-        (SECOND, {"work_s": 10}, "--work"),
-        (SECOND, {"hyperparams": {"checkpoint_s": 1}}, "the hyperparameter checkpoint_s"),
-        (FIRST, {"update_type": "topk:0.1"}, "compression"),
-        (FIRST, {"test_on": "b", "participants": ["a"], "k_of_n": 1}, "evaluation"),
-    ],
-)
-def test_a_missing_feature_is_rejected_with_the_owners_command(allowed, fields, feature):
-    """RELEASE-009. A guest that would ignore or fail on the feature is never listed."""
-    with pytest.raises(UsageError, match=f"does not support {feature}") as rejected:
-        images(card("b", allowed), **fields)
-    command = f"roost data allow --on b --dataset train --renew --image sha256:{guest_digest()}"
-    assert command in str(rejected.value)
-    assert allowed not in images(card("b", guarded=("train",)), **fields)
+def test_a_device_whose_terms_name_a_retired_guest_is_refused_with_the_fix():
+    """RELEASE-014."""
+    pinned = card("b", RETIRED)
+    fields = {"round_id": "r", "task_wasm_image": " ".join(images(pinned))}
+    request = RoundStart.model_validate(REQUEST | fields, strict=False)
+    with pytest.raises(RoostError, match="`roost device update b`"):
+        check_devices(request, [card("a"), pinned])
+    [reason] = obstacles(f"{PREVIOUS} {RETIRED}", pinned)
+    assert "`roost device update`" in reason
 
 
-def test_a_refusal_names_the_renewal_only_if_an_earlier_guest_is_allowed():
-    assert "--renew" in explain_guest_not_allowed(card("b", EARLIER[0]), "train", "summaries")
-    assert explain_guest_not_allowed(card("b", "program:other"), "train", "summaries") is None
-    assert (
-        explain_guest_not_allowed(card("b", default_image(), SECOND), "train", "summaries") is None
-    )
-
-
-def test_outdated_device_only_warns_if_quorum_is_reachable():
-    warnings = []
-    request = {**REQUEST, "k_of_n": 1, "work_s": 10}
-    add_fallback_guest_images(
-        partial_request(request), [card("a"), card("b", SECOND)], warnings.append
-    )
-    assert len(warnings) == 1
-    assert warnings[0].startswith("warning: b lets only an earlier training guest")
-
-
-def test_a_graph_model_lists_only_guests_that_support_graphs():
-    """GUEST-080."""
-    offline = [card("a"), card("b", status=PresenceStatus.OFFLINE)]
-    request = {**REQUEST, "hyperparams": {"optimizer": "adamw", "max_grad_norm": 1}}
-    for cards in (offline, [card("a"), card("b", FOURTH)]):
-        completed = add_fallback_guest_images(
-            partial_request(request), cards, model_feature=GRAPH.guest_feature
-        )
-        assert completed.task_wasm_image.split() == [default_image(), *EARLIER[:-3]]
-    with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
-        add_fallback_guest_images(
-            partial_request(REQUEST),
-            [card("a"), card("b", THIRD)],
-            model_feature=GRAPH.guest_feature,
-        )
-
-
-def test_no_guest_before_0_5_0_is_listed_for_a_collected_series():
-    with pytest.raises(UsageError, match=r"b lets only .* collected time series"):
-        add_fallback_guest_images(
-            partial_request(REQUEST), [card("a"), card("b", EARLIER[1])], is_series=True
-        )
-
-
-def test_no_guest_before_0_5_0_is_listed_for_boosted_trees():
-    """MODEL-133."""
-    assert images(card("b", status=PresenceStatus.OFFLINE), architecture="trees") == [
-        default_image(),
-        EARLIER[0],
-    ]
-    with pytest.raises(UsageError, match=r"b lets only .* boosted trees"):
-        add_fallback_guest_images(
-            partial_request(REQUEST),
-            [card("a"), card("b", EARLIER[1])],
-            model_feature=TREES.guest_feature,
-        )
-
-
-def test_an_owner_who_allowed_the_guest_of_0_5_0_keeps_every_feature():
-    owner = card("b", EARLIER[0])
-    request = {**REQUEST, "update_type": "sum", "hyperparams": {"auc": True}}
-    assert images(owner) == images(owner, **request) == [default_image(), EARLIER[0]]
-    request = add_fallback_guest_images(
-        partial_request(request), [card("a"), owner], is_series=True
-    )
-    assert choose_sum_encoding(request, [owner], "train", bool).sum_encoding == "wide"
+@pytest.mark.parametrize("image", RELEASED.values(), ids=RELEASED)
+def test_a_request_for_any_released_guest_runs_on_every_device(image):
+    """RELEASE-009. Schedules and `mosquitto_pub` scripts name the guest of their release."""
+    devices = [card("fresh", **DEFAULT_TERMS), card("behind", PREVIOUS)]
+    assert [obstacles(image, device) for device in devices] == [[], []]
+    world = make_world(EACH_BINDING.replace("[launch.task]", '[launch.task]\nmounts = ["train?"]'))
+    world.core = ManagerCore(purposes=load_purposes())
+    for device in devices:
+        terms = {"mounts", "guarded", "readers", "default_terms", "default_policies"}
+        world.presence(device.proplet_id, **device.model_dump(mode="json", include=terms))
+    launch(world, image, "fresh", "behind")
+    assert started_images(world) == {"fresh": default_image(), "behind": PREVIOUS}

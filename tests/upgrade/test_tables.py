@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 import wasmtime
-from roost.client_wasm import guest_path, released_guests
+from roost.client_wasm import guest_path
+from roost.client_wasm.images import PREVIOUS_TRAINING_DIGEST, guest_files
 from roost.protocol.round.formats.model import parse_model
 from roost.tables import PublicColumns, schema_from_json
 
@@ -13,11 +14,7 @@ from tests.client_wasm import runner
 from tests.client_wasm.runner import Job, run
 
 KEPT = sorted((Path(__file__).parent / "tables").iterdir())
-GUESTS = [
-    path
-    for path in (guest_path(), *released_guests())
-    if b"table.json" in path.read_bytes()  # the first one knew no tables
-]
+GUESTS = [guest_path(), guest_files()[PREVIOUS_TRAINING_DIGEST]]
 
 
 @functools.cache
@@ -29,7 +26,7 @@ def compile_guest(guest: Path) -> tuple[wasmtime.Engine, wasmtime.Module]:
 
 @pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
 @pytest.mark.parametrize("guest", GUESTS, ids=lambda path: path.stem)
-def test_every_guest_release_trains_on_recorded_tables(
+def test_each_shipped_guest_trains_on_recorded_tables(
     folder: Path, guest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Record each new format in a new folder, and keep the old folders."""
@@ -42,23 +39,14 @@ def test_every_guest_release_trains_on_recorded_tables(
     assert run(Job(None, files, argv=["describe"])).code == 0
 
 
-@pytest.mark.parametrize("guest", [guest_path(), *released_guests()], ids=lambda path: path.stem)
-def test_only_guests_with_person_grouping_train_on_a_table_with_ids(
-    guest: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """TABLE-009, DP-017: an earlier guest would protect rows instead of people."""
-    monkeypatch.setattr(runner, "_compiled", lambda: compile_guest(guest))
+def test_a_recorded_table_with_ids_is_protected_by_person() -> None:
+    """TABLE-009, DP-017."""
     folder = Path(__file__).parent / "tables_with_ids/1/fruit"
     files = {f"train/{file.name}": file.read_bytes() for file in folder.iterdir()}
     model = (Path(__file__).parent / "tables/4/model.safetensors").read_bytes()
     dp_sgd = {"noise": 1, "rate": 1, "steps": 1, "clip": 1, "count_noise": 0.01}
     done = run(Job(model, files, {"dp_sgd": dp_sgd, "holdout": 0}, input="private_model"))
-    if b"subjects.npy" in guest.read_bytes():
-        assert done.update["num_samples"] == 6
-        return
-    plain = runner.safetensors_model(runner.random_layers([2, 2], 0))
-    for result in (done, run(Job(model, files)), run(Job(plain, files))):
-        assert (result.code, result.files) == (2, {})
+    assert done.update["num_samples"] == 6
 
 
 def test_the_recorded_public_columns_are_read() -> None:

@@ -190,19 +190,6 @@ def test_device_without_a_comparable_score_gets_a_reason(answer, note):
     assert note in found["b"].note
 
 
-def test_device_that_allows_only_an_earlier_guest_gets_the_fix():
-    world = start_experiment(
-        local_baselines=True, image=f"blob:operator/{'1' * 64} blob:operator/{'0' * 64}"
-    )
-    rules = PropletCapabilities(readers={"train": {"sha256:" + "0" * 64: ()}})
-    world.handle(PropletPresenceReceived(world.now, "b", offline=False, capabilities=rules))
-
-    def reply(start, device):
-        return None if device == "b" and start.round_id.endswith(".local") else score(start, device)
-
-    assert "data allow --dataset train --renew" in sites(run_rounds(world, reply))["b"].note
-
-
 def test_last_version_is_compared_without_an_objective():
     site = sites(run_rounds(start_experiment(local_baselines=True, objective="max:absent")))["b"]
     assert (site.version, site.alone, site.effect) == (3, {"loss": 1}, None)

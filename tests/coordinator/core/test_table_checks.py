@@ -6,8 +6,6 @@ from unittest.mock import Mock, patch
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.client.requests.defaults import default_image
-from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.coordinator.core.effects import ExtendModel, SendAlert
 from roost.coordinator.core.events import (
     BaseModelRead,
@@ -15,7 +13,6 @@ from roost.coordinator.core.events import (
     TableModelChecked,
     TableSurveyAnswered,
 )
-from roost.coordinator.core.experiment import promotion_scoring
 from roost.coordinator.core.experiment.promotion_scoring import is_single_class
 from roost.coordinator.core.experiment.table_checks import MAX_REPEATS, STEP_TIMEOUT_S
 from roost.coordinator.core.model.new_classes import NewClasses
@@ -25,9 +22,7 @@ from roost.coordinator.core.status import STATUS
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.majority_baseline import with_baseline
 from roost.protocol.round.messages import ModelLine
-from roost.protocol.round.model_types.survey import GUESTS_WITHOUT_SURVEY
 from roost.protocol.round.planning.base_version import follow_extensions
-from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import sha, version
@@ -202,30 +197,6 @@ def test_the_survey_of_a_resumed_experiment_does_not_wait_for_an_offline_partici
     assert site.surveys[0]["participants"] == ["a"]
 
 
-@pytest.mark.parametrize("guest", [*earlier_guest_images()][1:])
-def test_a_guest_from_before_surveys_is_not_surveyed_and_causes_one_notice(guest):
-    """Rounds on an older guest run without a survey (TABLE-080).
-
-    Regression: the survey's task crashed on every device, before every round.
-    """
-    site = start(task_wasm_image=guest)
-    for _ in range(2):
-        site.read()
-        site.night()
-    assert (site.surveys, site.experiment("e").rounds_completed) == ([], 2)
-    assert site.notices().count("not asked for new classes") == 1
-
-
-def test_a_device_that_allows_only_an_earlier_guest_is_left_out_of_the_survey():
-    """The survey uses the current guest, so only devices that allow it are asked (TABLE-080)."""
-    earlier = [*earlier_guest_images()][1]
-    site = start(task_wasm_image=f"{default_image()} {earlier}")
-    site.await_check()
-    site.bring_online("b", readers={"room": {image_reader_id(earlier): 0}})
-    site.handle(TableModelChecked(site.now, site.check.check_id, had_surveys=False, classes=2))
-    assert (site.surveys[0]["participants"], site.surveys[0]["image"]) == (["a"], default_image())
-
-
 def test_scores_from_before_an_extension_are_forgotten():
     site = start(_Tables(accuracy=(1.0, 1.0, 0.5, 0.9)), promote=None, evaluate_every=1)
     site.pass_check()
@@ -316,13 +287,6 @@ def test_a_dictionary_that_is_not_published_is_not_applied(tag):
     """Without a matching published dictionary, the round trains the unchanged model (TABLE-073)."""
     site = start(_Study())
     site.read(conforming(tag))
-    assert (site.check, site.base_of(1)) == (None, 0)
-
-
-def test_a_dictionary_is_not_applied_for_a_guest_from_before_extensions():
-    """An older guest trains the unchanged model, although a dictionary is published (TABLE-073)."""
-    site = start(_Study(), task_wasm_image=f"blob:operator/{GUESTS_WITHOUT_SURVEY[0]:0<64}")
-    site.read(conforming())
     assert (site.check, site.base_of(1)) == (None, 0)
 
 
@@ -531,15 +495,6 @@ def test_a_detector_is_still_guarded_once_the_incumbents_participants_are_evicte
             site.advance_time(10)
         send_noisy_update(site, f"e:{number:04d}", "b")
         assert (site.decision.round, site.decision.outcome) == (number, "unscored")
-
-
-def test_a_comparison_sends_no_new_hyperparameter_to_a_fallback_guest(monkeypatch):
-    """`roost.all_rows` is omitted if any owner allows only the fallback image (TABLE-076)."""
-    monkeypatch.setattr(promotion_scoring, "allows_only_fallback", lambda *args: args[2] == "b")
-    site = start(_Tables(accuracy=(0.5, 0.5, 0.9)), test_on=None)
-    site.pass_check(extends=True)
-    assert site.night() == "promoted"
-    assert "roost.all_rows" not in site.starts["e:0001.incumbent"].hyperparams
 
 
 @pytest.mark.parametrize(

@@ -120,7 +120,7 @@ def test_scaffold_only_records_unless_the_same_devices_trained_the_preceding_ver
     assert plan(**previous).hyperparams["scaffold"] == 1e-6
 
 
-def test_an_old_guest_gets_epochs_and_a_safe_rate():
+def test_a_recipe_without_parts_gets_epochs_and_a_safe_rate():
     planned = plan(set())
     assert planned == RecipeRound(
         {"lr": 0.03, "batch_size": 64, "weight_decay": 0.005, "epochs": 21}, 0

@@ -30,8 +30,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.system]
 GENERATED = (
     "client_wasm/fl-client.wasm",
     "client_wasm/stats.wasm",
-    "client_wasm/released/stats/stats-051d2d0a3ecf.wasm",
-    "client_wasm/released/stats/stats-cf7e02c27d74.wasm",
+    "client_wasm/purposes.toml",
+    "client_wasm/released/fl-client-f70c2c60f085.wasm",
+    "client_wasm/released/stats-dc81da842b91.wasm",
     "site/workloads/statistics.toml",
     "site/workloads/trees.toml",
     "ios_bridge/page/index.html",

@@ -3,7 +3,7 @@
 Stored requests and users' scripts name a built-in guest by a digest, which changes with a release.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final
 
 from roost.protocol.task.field_types import MAX_IMAGES
@@ -33,26 +33,29 @@ def upgrade_readers(presence: Presence, catalog: PurposeCatalog) -> Presence:
 
     A check of a stored request against that presence then agrees with what the manager dispatches.
     """
-    if not presence.readers:
+    if not presence.guarded:
         return presence
     successors = {
         _DIGEST + digest: [_DIGEST + name for name in _list_successors(digest, catalog)]
         for purpose in catalog
         for digest in purpose.released
     }
-    readers, policies = {}, dict(presence.policies or {})
-    for mount, allowed in presence.readers.items():
-        replacements = {
-            released: next((name for name in names if name in allowed), None)
-            for released, names in successors.items()
-        }
+    readers, policies = {}, {}
+    for mount, allowed in (presence.readers or {}).items():
+        chosen = _choose_successors(successors, allowed)
         readers[mount] = {
-            name if replacements.get(name, name) else RETIRED_READER: size
+            name if chosen.get(name, name) else RETIRED_READER: size
             for name, size in allowed.items()
-        } | {released: allowed[name] for released, name in replacements.items() if name}
-        if mount in policies:
-            policies[mount] = tuple(_upgrade_policies(policies[mount], replacements))
-    return presence.model_copy(update={"readers": readers, "policies": policies or None})
+        } | {released: allowed[name] for released, name in chosen.items() if name}
+    for mount, listed in (presence.policies or {}).items():
+        chosen = _choose_successors(successors, (presence.readers or {}).get(mount, ()))
+        policies[mount] = tuple(_upgrade_policy(policy, chosen) for policy in listed)
+    defaults = tuple(
+        _upgrade_policy(policy, _choose_successors(successors, policy.images))
+        for policy in presence.default_policies or ()
+    )
+    update = {"readers": readers, "policies": policies, "default_policies": defaults}
+    return presence.model_copy(update={name: value for name, value in update.items() if value})
 
 
 def names_retired_guest(presence: Presence, mount: str, catalog: PurposeCatalog) -> bool:
@@ -67,13 +70,20 @@ def lacks_built_in_image(presence: Presence, image: str) -> bool:
     return is_known and image.removeprefix(_BLOB) not in (built_in or ())
 
 
-def _upgrade_policies(
-    policies: Iterable[MountPolicy], replacements: dict[str, str | None]
-) -> Iterator[MountPolicy]:
-    for policy in policies:
-        others = [name for name in policy.images if name not in replacements]
-        replaced = [released for released, name in replacements.items() if name in policy.images]
-        yield policy.model_copy(update={"images": (*others, *replaced)})
+def _choose_successors(
+    successors: Mapping[str, Sequence[str]], allowed: Container[str]
+) -> dict[str, str | None]:
+    """Return the allowed guest that runs for each released one, or None if none is allowed."""
+    return {
+        released: next((name for name in names if name in allowed), None)
+        for released, names in successors.items()
+    }
+
+
+def _upgrade_policy(policy: MountPolicy, chosen: Mapping[str, str | None]) -> MountPolicy:
+    others = [name for name in policy.images if name not in chosen]
+    replaced = [released for released, name in chosen.items() if name in policy.images]
+    return policy.model_copy(update={"images": (*others, *replaced)})
 
 
 def _list_successors(digest: str, catalog: PurposeCatalog) -> tuple[str, ...]:

@@ -36,7 +36,7 @@ def may_survey(fields: Fields, *, model_allows: bool = True, has_owner_terms: bo
 
 
 def select_surveying_images(images: str) -> list[str]:
-    """Return the guests among a request's images that can answer a survey (TABLE-080)."""
+    """Return the guests among a request's images, because a program answers no survey."""
     return [image for image in images.split(" ") if not image.startswith(PROGRAM_SCHEME)]
 
 
