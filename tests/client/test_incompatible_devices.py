@@ -37,5 +37,5 @@ def test_only_a_named_device_is_refused():
 
 def test_analysis_lists_an_incompatible_device_as_not_included():
     fleet = [device("a", "7.0.0"), *(device(name, "8.0.0") for name in "bcd")]
-    policies = Policies.select(fleet, Options("d"), "program:x", WIRE.releases)
+    policies = Policies.select(fleet, Options("d"), WIRE.releases)
     assert ([p.proplet_id for p in policies.presences], policies.offline) == (list("bcd"), ("a",))

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import numpy as np
 from roost.client.errors import RoostError
-from roost.client.mqtt.connection import image_reference
-from roost.client_wasm import released_stats_guests, stats_guest_digest
+from roost.client_wasm import stats_guest_digest
+from roost.client_wasm.images import guest_files
 from roost.protocol.round.formats.model import encode_model
 from roost.protocol.task.owner_policy import POLICY_VARIABLE, REFUSED_EXIT_CODE, MountPolicy
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -21,7 +21,6 @@ from roost.stats.classification import Classifier
 from roost.stats.options import Options
 from roost.stats.policies import Policies, refusal
 from roost.stats.study import Study
-from roost.stats.transport import choose_guest, guest_file
 from roost.sums.thresholds import BelowThresholdError, apply_thresholds
 from roost.tables import import_table
 
@@ -43,7 +42,7 @@ def write_csv(file: Path, columns) -> Path:
 def presence(name: str, settings=None, digests=(), **fields) -> Presence:
     """Return the presence of an online device that has the table, with its owner's settings."""
     if settings is not None:
-        digests = digests or (stats_guest_digest(), *released_stats_guests())
+        digests = digests or (stats_guest_digest(),)
         policy = MountPolicy(
             images=tuple(f"sha256:{digest}" for digest in digests), settings=settings
         )
@@ -70,12 +69,15 @@ class LocalFleet(Stats):
         file = write_csv(self.root / f"{name}.csv", columns)
         import_table(file, self.root / name, **self.import_options)
 
-    def with_released_guest(self, release="0.2.0"):
-        """Return the same devices, of which one allows only the guests up to a release."""
+    def with_coarse_curves(self):
+        """Return the same devices, of which one refuses fine bins and the exact log-rank test."""
+
+        def refuse(query):
+            if query["op"] in ("follow_up", "logrank"):
+                raise refusal([("site-1", "a cell is too small")], "refused")
+
         fleet = copy.copy(self)
-        fleet.settings = {"site-1": {"analyses": ["km"]}}
-        newer = ("0.5.0", "0.4.0", "0.2.0").index(release)
-        fleet.fields = {"site-1": {"digests": [*released_stats_guests()][newer:]}}
+        fleet.before_sum = refuse
         return fleet
 
     @contextmanager
@@ -84,8 +86,7 @@ class LocalFleet(Stats):
         presences = [
             presence(n, self.settings.get(n), **self.fields.get(n, {})) for n in self.names
         ]
-        policies = Policies.select(presences, options, image_reference(stats_guest_digest()))
-        policies = choose_guest(policies)
+        policies = Policies.select(presences, options)
         self.queries, self.totals = [], []
 
         def add(query, thresholds, model):
@@ -107,12 +108,13 @@ class LocalFleet(Stats):
         env = {"PROPLET_ID": name}
         if name in self.settings:
             env[POLICY_VARIABLE] = json.dumps([self.settings[name]])
+        device = policies.presences[policies.devices.index(name)]
         outcome = run_query(
             self.root / name,
             query,
             env,
             model and encode_model(self.model),
-            guest_file(policies.image)[1],
+            guest_files()[device.choose_image(DATA, policies.image).rpartition("/")[2]],
         )
         if outcome.code == REFUSED_EXIT_CODE:
             raise refusal(

@@ -110,18 +110,6 @@ def test_invalid_shares_and_negative_held_out_times_are_rejected(fleet):
         fleet.cox(DATA, "Surv(miscoded, died) ~ age", holdout=0.25)
 
 
-def test_terms_for_the_released_guest_allow_everything_but_a_holdout(fleet):
-    """STAT-084."""
-    released = fleet.with_released_guest("0.5.0")
-    released.settings = {"site-1": {"analyses": ["cox"]}}
-    options = {"ridge": "auto", "drop_aliased": True}
-    current = fleet.cox(DATA, FORMULA, **options)
-    assert released.cox(DATA, FORMULA, publish="risk", **options).tables == current.tables
-    with pytest.raises(AnalysisRefusedError, match=r"site-1 would refuse.*--holdout needs"):
-        released.cox(DATA, FORMULA, holdout=0.25)
-    assert released.queries == []
-
-
 @pytest.mark.parametrize(
     ("formula", "options"),
     [(FORMULA, {"by": "unit"}), (f"{FORMULA} + unit", {}), (f"{FORMULA} + stage", {})],

@@ -85,14 +85,6 @@ def test_owners_without_thresholds_keep_their_results(tmp_path):
     assert not any("dominance" in query for query in fleet.queries)
 
 
-def test_the_guest_of_0_4_keeps_its_features_and_warns_of_the_missing_check(tmp_path):
-    fleet = LocalFleet(tmp_path, incomes(5e4)).with_released_guest("0.4.0")
-    fleet.settings = {"site-1": {"min_subset": 5}}
-    result = fleet.describe(DATA, ["income"])
-    assert any("compare" in query for query in fleet.queries)
-    assert "earlier statistics guest is allowed on site-1" in " ".join(result.notes)
-
-
 @pytest.mark.parametrize(("seed", "extreme"), [(0, 4e7), (1, 4e9), (2, 3e5)])
 def test_quantiles_stay_in_the_range_of_the_data_and_within_their_error(tmp_path, seed, extreme):
     """STAT-064."""

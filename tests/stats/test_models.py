@@ -7,7 +7,6 @@ import statsmodels.api as sm
 import statsmodels.formula.api as smf
 from lifelines import CoxPHFitter
 from roost.client.errors import RoostError
-from roost.stats.errors import AnalysisRefusedError
 
 from tests.stats.fleet import DATA, LocalFleet, clinics
 from tests.support.r_datasets import r_dataset
@@ -317,21 +316,3 @@ def test_an_unusable_term_names_its_fix(fleet, formula, message):
 def test_an_invalid_cox_outcome_names_its_fix(fleet, formula, options, message):
     with pytest.raises(RoostError, match=message):
         fleet.cox(DATA, formula, **options)
-
-
-def test_the_released_guest_fits_new_spellings_but_is_sent_no_new_feature(fleet):
-    """STAT-076."""
-    old = fleet.with_released_guest()
-    old.settings = {"site-1": {}}
-    formula = "Surv(days, died) ~ as.factor(stage) + ward %in% c('east') + I(age / 10)"
-    assert old.cox(DATA, formula).tables == fleet.cox(DATA, formula).tables
-    for text, options in [
-        *((f"{formula} + {term}", {}) for term in ("strata(sex)", "I(w / age)", SPLINE)),
-        *((f"Surv({times}, died) ~ age", {}) for times in ("entry, days", "days / 7")),
-        (formula, {"weights": "w"}),
-        (formula, {"standard_errors": "robust"}),
-        (formula, {"test_hazards": True}),
-    ]:
-        with pytest.raises(AnalysisRefusedError, match=r"site-1 .* `roost stats allow"):
-            old.cox(DATA, text, **options)
-        assert old.queries == []

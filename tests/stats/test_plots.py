@@ -24,11 +24,11 @@ def trial(seed):
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("is_outdated", [False, True])
-def test_plotted_regions_contain_the_exact_survival_curve(tmp_path, seed, is_outdated):
+@pytest.mark.parametrize("is_coarse", [False, True])
+def test_plotted_regions_contain_the_exact_survival_curve(tmp_path, seed, is_coarse):
     frame = trial(seed)
     fleet = LocalFleet(tmp_path, [dict(frame[n::3].items()) for n in range(3)])
-    fleet = fleet.with_released_guest() if is_outdated else fleet
+    fleet = fleet.with_coarse_curves() if is_coarse else fleet
     for options in ({}, {"step": 6, "until": 60}, {"step": 20, "min_count": 1}):
         result = fleet.km(DATA, time="months", event="died", by="arm", **options)
         (axes,) = result.plot().axes
@@ -64,8 +64,8 @@ def test_a_histogram_has_bars_only_where_their_height_is_known(fleet):
 def test_every_caveat_is_inside_the_figure(fleet):
     options = {"time": "days", "event": "died", "where": "age > 35"}
     survival = fleet.km(DATA, by="sex", **options)
-    outdated = fleet.with_released_guest().km(DATA, by="sex", **options)
-    assert "approximate" in outdated.plot().axes[0].get_title()
+    coarse = fleet.with_coarse_curves().km(DATA, by="sex", **options)
+    assert "approximate" in coarse.plot().axes[0].get_title()
     assert "stratified by device" in survival.plot().axes[0].get_title()
     for result in (survival, fleet.cox(DATA, "age", **options)):
         cohort, notes = replace(result.cohort, offline=("attic",)), ("Warning: x.", *result.notes)

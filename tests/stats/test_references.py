@@ -288,7 +288,7 @@ def test_kaplan_meier_and_log_rank_match_lifelines(cancer, min_count):
     """Times are rounded up to the published intervals: each group's, or the shared ones."""
     fleet, frame = cancer
     options = {"step": 30, "until": 2000, "by": "horTh", "min_count": min_count}
-    result = fleet.with_released_guest().km(DATA, time="days", event="cens", **options)
+    result = fleet.with_coarse_curves().km(DATA, time="days", event="cens", **options)
     curve, days = result.frame(), frame["days"].clip(upper=2000)
 
     def round_up(ends):
@@ -319,7 +319,7 @@ def test_rows_followed_to_the_end_do_not_count_as_early_censoring(fleet, table):
         exact = KaplanMeierFitter().fit(rows["days"], rows["died"]).predict(300)
         last = ours.iloc[-1]
         assert 0 <= last["survival"] - exact <= last["error"] < 0.1
-    assert "an earlier --until" in str(fleet.with_released_guest().km(DATA, **options))
+    assert "an earlier --until" in str(fleet.with_coarse_curves().km(DATA, **options))
 
 
 def test_a_median_in_a_merged_interval_is_a_range(fleet):

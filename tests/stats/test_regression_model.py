@@ -14,7 +14,6 @@ from roost.client_wasm import guest_path
 from roost.modeling.inference import predict, predict_one, predict_record, predict_rows
 from roost.modeling.onnx_export import export_onnx
 from roost.protocol.round.formats.model import encode_model
-from roost.stats.errors import AnalysisRefusedError
 from roost.tables import ReadOptions, TableError
 from roost.tables.dictionary.table_schema import parse_table_schema
 from sklearn.metrics import log_loss, roc_auc_score
@@ -207,9 +206,6 @@ def test_roc_leaves_out_a_category_that_the_fit_did_not_see(fleet, table):
     result = fleet.roc(DATA, "risk")
     assert result.rows()[0]["n"] == (table.ward != "west").sum()
     assert "class or category that the model lacks" in " ".join(result.notes)
-    earlier = fleet.with_released_guest("0.4.0")
-    with pytest.raises(AnalysisRefusedError, match="needs this release's statistics guest"):
-        earlier.roc(DATA, "risk")
 
 
 def test_roc_uses_the_stored_class_and_threshold(fleet):

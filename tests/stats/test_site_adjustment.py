@@ -8,9 +8,8 @@ import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
 from roost.client.errors import UsageError
-from roost.client_wasm import released_stats_guests
 from roost.protocol.task.owner_policy import POLICY_VARIABLE, REFUSED_EXIT_CODE
-from roost.stats.errors import AnalysisRefusedError, FitError
+from roost.stats.errors import FitError
 
 from scripts.stats_driver import run_query
 from tests.stats.fleet import DATA, LocalFleet, clinics
@@ -167,24 +166,6 @@ def query(terms, **keys):
     response, terms = {"column": "died"}, [{"column": name} for name in terms]
     model = {"op": "glm", "family": "binomial", "response": response, "terms": terms}
     return {**model, "own_intercept": True, **keys}
-
-
-def test_the_guest_of_0_5_0_still_adjusts_for_sites(fleet):
-    earlier = fleet.with_released_guest("0.5.0")
-    earlier.settings = {"site-1": {"analyses": ["glm"]}}
-    assert earlier.glm(DATA, "weight ~ age", adjust_for_site=True).rows()
-
-
-def test_an_earlier_guest_never_answers_with_unadjusted_sums(fleet):
-    earlier = fleet.with_released_guest("0.4.0")
-    earlier.settings = {"site-1": {"analyses": ["glm"]}}
-    with pytest.raises(AnalysisRefusedError, match=r"site-1 would.*--adjust-for-site.*stats allow"):
-        earlier.glm(DATA, "weight ~ age", adjust_for_site=True)
-    assert earlier.queries == []
-    assert earlier.glm(DATA, "weight ~ age").rows()
-    for guest in [*released_stats_guests().values()][1:]:
-        outcome = run_query(fleet.root / "site-1", query(["age"]), guest=guest)
-        assert (outcome.code, outcome.outputs) == (2, {})
 
 
 @pytest.mark.parametrize(

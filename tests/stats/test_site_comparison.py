@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from roost.client.errors import UsageError
 from roost.client.tabular.model_builder import model_from_schema
-from roost.client_wasm import released_stats_guests
+from roost.client_wasm.images import PREVIOUS_STATISTICS_DIGEST
 from roost.tables import InputColumn, OutputColumn, Schema
 
 from scripts.stats_driver import run_query
@@ -12,8 +12,6 @@ from tests.client_wasm.stats.tables import counts, moments, policy_env
 from tests.stats.fleet import DATA, LocalFleet
 
 pytestmark = pytest.mark.extra
-
-RELEASED = "cf7e02c27d747a1461c3930af486a98253d4c0ab53874d9c573d191e13cc775b"
 
 
 def site(seed, *, differs):
@@ -121,16 +119,14 @@ def test_a_forbidden_check_is_reported_as_skipped(fleet):
     assert "skipped for 'grade': an owner's policy refused it" in notes[-1]
 
 
-@pytest.mark.parametrize("reader", [f"sha256:{RELEASED}", "*"])
-def test_consent_to_the_released_guest_keeps_working(fleet, reader):
-    assert RELEASED in released_stats_guests()
+def test_a_device_of_the_previous_release_sums_with_its_own_guest(fleet):
+    """STAT-076."""
     expected = fleet.describe(DATA, ["mass"]).tables
     fleet.settings = {"site-1": {"min_subset": 5}, "site-2": {"min_subset": 5}}
-    consent = {"digests": [RELEASED], "guarded": (DATA,), "readers": {DATA: {reader: 3}}}
-    fleet.fields = {"site-1": consent}
-    result = fleet.describe(DATA, ["mass"])
-    assert result.tables == expected
-    assert "only an earlier statistics guest is allowed on site-1;" in result.notes[-1]
+    readers = {DATA: {f"sha256:{PREVIOUS_STATISTICS_DIGEST}": 3}}
+    terms = {"digests": [PREVIOUS_STATISTICS_DIGEST], "guarded": (DATA,), "readers": readers}
+    fleet.fields = {"site-1": terms}
+    assert fleet.describe(DATA, ["mass"]).tables == expected
 
 
 def test_devices_receive_rounded_values_and_return_only_flags(fleet):

@@ -1,4 +1,4 @@
-"""Survival curves and the approximate test when an owner allows only the guest of 0.2."""
+"""Survival curves and the approximate test when an owner refuses fine time bins."""
 
 import numpy as np
 import pandas as pd
@@ -22,7 +22,7 @@ def study(folder, sizes):
     months = np.ceil(np.minimum(death, leaving))
     frame = pd.DataFrame({"stage": stage, "months": months, "died": (death <= leaving) * 1})
     fleet = LocalFleet(folder, [dict(frame[n::3].items()) for n in range(3)])
-    return fleet.with_released_guest(), frame
+    return fleet.with_coarse_curves(), frame
 
 
 @pytest.fixture(scope="module")

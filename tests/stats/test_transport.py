@@ -2,8 +2,6 @@
 
 from types import SimpleNamespace
 
-from roost.client.mqtt.connection import image_reference
-from roost.client_wasm import stats_guest_digest
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.state import TaskStatus
@@ -27,8 +25,7 @@ def test_the_audit_summary_keeps_the_options_that_affect_disclosure():
 def test_a_refusal_is_explained_by_the_latest_presence(monkeypatch):
     """STAT-061."""
     known = {name: presence(name, {"min_subset": 5}) for name in "abc"}
-    image = image_reference(stats_guest_digest())
-    policies = Policies.select(known.values(), Options(DATA), image)
+    policies = Policies.select(known.values(), Options(DATA))
     pending = transport._PendingSum(None, "s", policies, known, "digest")
     pending._tasks["a"] = SimpleNamespace(
         state=TaskStatus.FAILED, reason=DATA_REFUSED.name, message="refused"

@@ -97,7 +97,7 @@ def test_the_terms_for_an_earlier_guest_bind_trees(owner, file, topic):
 def test_trees_do_not_change_which_statistics_are_allowed(owner, file):
     def refusing(analysis):
         devices = [presence_of(file).model_copy(update={"proplet_id": name}) for name in "abc"]
-        return Policies.select(devices, Options(data="t"), STATISTICS).refusing([analysis])
+        return Policies.select(devices, Options(data="t")).refusing([analysis])
 
     owner("data allow --dataset t --trees")
     assert refusing("describe")
@@ -185,7 +185,7 @@ def test_an_entry_without_settings_still_allows_statistics(owner, file, digest):
     policy = guard_of(file, stats_guest_digest()).environment({}, "a")["ROOST_POLICY"]
     assert json.loads(policy) == [{}, {"analyses": ["trees"]}]
     devices = [presence_of(file).model_copy(update={"proplet_id": name}) for name in "abc"]
-    assert not Policies.select(devices, Options(data="t"), STATISTICS).refusing(["glm"])
+    assert not Policies.select(devices, Options(data="t")).refusing(["glm"])
     written = file.read_bytes()
     assert (owner("data allow --dataset t --trees").code, file.read_bytes()) == (0, written)
 

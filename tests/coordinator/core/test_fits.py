@@ -253,18 +253,21 @@ def test_repeated_failure_ends_the_fit_with_the_devices_error(fleet):
 
 
 @pytest.mark.parametrize(
-    "detail",
+    ("code", "verb"),
     [
-        "a program that reads dataset 'train' may not publish to fl/fits/s/total",
-        "dataset 'train' may not be read by the program sha256:dc81",
+        ("needs_consent", "cannot fit trees"),
+        ("consent_withdrawn", "cannot fit trees"),
+        (None, "refused: data_refused"),
     ],
 )
-def test_withdrawn_consent_names_the_command_that_restores_it(fleet, detail):
-    """The failure of a fit that an owner refuses suggests `roost data allow --trees` (FIT-015)."""
+def test_a_fit_recognizes_missing_consent_by_its_code(fleet, code, verb):
+    """The failure repeats the device's own explanation, whatever its wording is (FIT-015)."""
     sum_id = fleet.start_fit().sum_id
-    task = TaskInfo(f"{sum_id}:b", TaskStatus.FAILED, "sha", "data_refused", detail)
+    task = TaskInfo(
+        f"{sum_id}:b", TaskStatus.FAILED, "sha", "data_refused", "ask", message_code=code
+    )
     fleet.handle(SumTaskChanged(fleet.now, sum_id, "b", task))
-    assert "`roost data allow --dataset train --trees`" in failure(fleet)
+    assert f"b {verb}: ask" in failure(fleet)
 
 
 def test_the_losses_of_a_regression_are_standardized_like_those_of_an_evaluation():

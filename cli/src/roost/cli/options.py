@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+APPROVAL_TIMEOUT = "roost.approval_timeout_s"
+"""The key of click's `meta` under which `--approval-timeout` reaches a command's connections."""
 
 
 @dataclass(frozen=True)
@@ -49,6 +51,9 @@ class CommandContext(SiteContext):
 
             device = find_device_in_environment()
         with self.connect_to_read(device) if device else super().connect() as connection:
+            context = click.get_current_context(silent=True)
+            if context is not None and APPROVAL_TIMEOUT in context.meta:
+                connection.approval_timeout_s = context.meta[APPROVAL_TIMEOUT]
             yield connection
 
     def connect_to_read(

@@ -1,13 +1,34 @@
 """The options of the commands that send a project folder to devices."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.options import CommandContext, combine_options
+from roost.cli.options import APPROVAL_TIMEOUT, Command, CommandContext, combine_options
 from roost.client.projects.packing import Project
 from roost.protocol.task.request import MAX_DEADLINE_S
 from roost.site.signing.site_signatures import ca_key_path, load_key
+
+
+def _store_timeout(context: click.Context, _option: click.Parameter, seconds: float) -> float:
+    context.meta[APPROVAL_TIMEOUT] = seconds
+    return seconds
+
+
+def approval_timeout_option(*, expose_value: bool = False) -> Callable[[Command], Command]:
+    """Return the option that limits a command's wait for device owners."""
+    return click.option(
+        "--approval-timeout",
+        type=click.FloatRange(min=0),
+        default=MAX_DEADLINE_S,
+        show_default="a week",
+        metavar="SECONDS",
+        expose_value=expose_value,
+        callback=_store_timeout,
+        help="Stop waiting for the device owners' approval after this many seconds.",
+    )
+
 
 PROJECT_SECTION = {"Project folders": "--signing-key --approval-timeout"}
 project_options = combine_options(
@@ -17,14 +38,7 @@ project_options = combine_options(
         show_default="the site's key, on the broker's machine",
         help="Sign the project with this private key, for devices that trust it.",
     ),
-    click.option(
-        "--approval-timeout",
-        type=click.FloatRange(min=0),
-        default=MAX_DEADLINE_S,
-        show_default="a week",
-        metavar="SECONDS",
-        help="Stop waiting for the owners' approval of the project after this many seconds.",
-    ),
+    approval_timeout_option(expose_value=True),
 )
 
 

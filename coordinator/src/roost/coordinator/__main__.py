@@ -9,6 +9,7 @@ from roost.chassis.server_imports import server_imports
 with server_imports():
     from roost.chassis.alerts.dispatcher import AlertDispatcher
     from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
+    from roost.chassis.installed_purposes import load_purposes
     from roost.chassis.machine_limits import known_proplet_limit
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
@@ -61,7 +62,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     alerts = AlertDispatcher(settings, clock)
     servers = HeartbeatWatcher(context, COORDINATOR)
     return ServiceComponents(
-        core=CoordinatorCore(keep, settings.retry_pause_s),
+        core=CoordinatorCore(keep, settings.retry_pause_s, load_purposes()),
         decode=FleetPageDecoder(
             MessageDecoder(spool, settings.strategy_seed), context.session.publish, process
         ),

@@ -19,8 +19,8 @@ import { Downloads, useSignature } from "./version.jsx";
 const MAX_PLANNED_ROUNDS = 100;
 const MAX_CATEGORIES_SHOWN = 5, MAX_METRICS_SHOWN = 8;
 const WAIT_LABELS = /** @type {Record<string, string>} */ ({
-  pending: "awaits its owner’s approval", receiving: "is receiving the project", installing: "is installing the project", offline: "is offline", working: "is working",
-  rejected: "rejected the project", failed: "could not install the project", undelivered: "did not receive the project", blocked: "is blocked", unsupported: "cannot run projects",
+  pending: "awaits its owner’s approval", receiving: "is receiving the request", installing: "is installing the project", offline: "is offline", working: "is working",
+  rejected: "rejected the request", withdrawn: "withdrew its consent", failed: "could not install the project", undelivered: "did not receive the request", blocked: "is blocked", unsupported: "cannot run projects",
 });
 
 /** @param {string} id the experiment's id @returns {Resource<Curve>} */

@@ -9,6 +9,7 @@ import click
 from roost.cli import success_messages
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.platform_guards import not_on_windows
+from roost.cli.project_options import approval_timeout_option
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.options import TRAINING_SECTIONS, round_options
 from roost.cli.rounds.progress import (
@@ -62,6 +63,7 @@ def group() -> None:
     "--id", "round_id", show_default="generated", help="Round ID. Each ID can be used only once."
 )
 @round_options
+@approval_timeout_option()
 @click.option("--detach", is_flag=True, help="Return when the coordinator has accepted the round.")
 @with_broker_options
 def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:

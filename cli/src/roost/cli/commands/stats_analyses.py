@@ -12,6 +12,7 @@ import click
 from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_broker_options
+from roost.cli.project_options import approval_timeout_option
 from roost.client.errors import UsageError
 from roost.client.model_references import split_model_reference
 
@@ -25,7 +26,7 @@ _LIST_ITEM: Final = re.compile(r"""\s*(?:"([^"]*)"\s*|'([^']*)'\s*|([^,]*))(?:,|
 _SECTIONS: Final = {
     "Cohort": "--dataset --where --by --on --per-device",
     "Public categories and bounds": "--levels --bounds --sample",
-    "Disclosure control": "--min-count --epsilon --max-rows",
+    "Disclosure control": "--min-count --epsilon --max-rows --approval-timeout",
 }
 _SHARED: Final = combine_options(
     click.option(
@@ -70,8 +71,9 @@ _SHARED: Final = combine_options(
         type=click.IntRange(min=1),
         default=5,
         metavar="PEOPLE",
-        help="Withhold or merge pooled counts below this. 1 publishes every count.",
+        help="Withhold or merge pooled counts below this. Less than 5 needs the owners' consent.",
     ),
+    approval_timeout_option(),
     click.option(
         "--epsilon",
         type=float,

@@ -18,12 +18,14 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.submission.state import CREATION_PREFIX
 from roost.coordinator.ports import RetainedContentFetcher
-from roost.protocol.task.runtimes import DELIVERY_IMAGE
+from roost.protocol.task.runtimes import CONSENT_IMAGE, DELIVERY_IMAGE
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import RejectedError
 
 _STALL_TIMEOUT_S: Final = 60.0
+
+_DELIVERY_IMAGES = (DELIVERY_IMAGE.encode(), CONSENT_IMAGE.encode())
 
 
 def decode_initial_model(
@@ -42,7 +44,7 @@ def decode_preparation_task(
 ) -> PreparationTaskChanged | None:
     """Decode the state of a task that creates a model, or the final state of a delivery."""
     is_creation = task_id.startswith(CREATION_PREFIX) and bool(received.payload)
-    if not is_creation and DELIVERY_IMAGE.encode() not in received.payload:
+    if not is_creation and not any(image in received.payload for image in _DELIVERY_IMAGES):
         return None
     task = TaskState.decode(received.payload)
     return PreparationTaskChanged(at, task) if is_creation or task.state.final else None

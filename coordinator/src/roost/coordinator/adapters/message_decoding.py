@@ -346,7 +346,11 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         budgets=frozenset(presence.budgets),
         budget_details=presence.budgets,
         projects=presence.projects or (),
-        readers=presence.readers or {},
+        readers={
+            mount: readers
+            for mount in presence.guarded
+            if (readers := presence.readers_of(mount)) is not None
+        },
         limits=DeviceLimits.of(presence),
         needs_retained_chunks=not presence.supports_on_demand,
         caches_stable_parts=presence.supports_on_demand,
@@ -618,6 +622,8 @@ def _detail(state: TaskState) -> str | None:
     elif (offset := message.find(f": {guest_error} (")) >= 0:
         parts = [message[offset + 2 :]]  # The same error, plus the missing permission.
     line = " ".join("; ".join(filter(None, parts)).split())
-    if len(line) > _MAX_DETAIL_LENGTH:
-        line = line[: _MAX_DETAIL_LENGTH - 1] + "…"
+    # A refusal for lack of consent ends in the owner's command, which must stay whole.
+    lacks_consent = state.message_code in (MessageCode.NEEDS_CONSENT, MessageCode.CONSENT_WITHDRAWN)
+    if len(line) > (limit := _MAX_DETAIL_LENGTH * (3 if lacks_consent else 1)):
+        line = line[: limit - 1] + "…"
     return line or None

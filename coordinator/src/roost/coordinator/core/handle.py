@@ -122,7 +122,7 @@ from roost.coordinator.core.round.state import (
     UsedRoundIdRecord,
 )
 from roost.coordinator.core.round.task_tracking import build_cancel_request
-from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.state_changes import NO_PURPOSES, StateChanges
 from roost.coordinator.core.states import CoordinatorStatus, RoundBindings
 from roost.coordinator.core.status import (
     STATUS,
@@ -136,6 +136,7 @@ from roost.protocol.round.fit_sums import CONTINUES
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import FIT_START, ROUND_START
+from roost.wire.purposes import PurposeCatalog
 from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
@@ -227,13 +228,18 @@ class CoordinatorCore:
     migrations = MIGRATIONS
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
-    def __init__(self, keep: RetentionLimits, retry_pause_s: float = DEFAULT_RETRY_PAUSE_S) -> None:
-        """Initialize the core with its retention limits and the pause before a task's retry."""
-        self._keep, self._retry_pause_s = keep, retry_pause_s
+    def __init__(
+        self,
+        keep: RetentionLimits,
+        retry_pause_s: float = DEFAULT_RETRY_PAUSE_S,
+        purposes: PurposeCatalog = NO_PURPOSES,
+    ) -> None:
+        """Initialize the core with the settings that `StateChanges` describes."""
+        self._keep, self._retry_pause_s, self._purposes = keep, retry_pause_s, purposes
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
-        changes = StateChanges(view, self._keep, self._retry_pause_s)
+        changes = StateChanges(view, self._keep, self._retry_pause_s, self._purposes)
         _HANDLERS[type(event)](changes, event)
         if isinstance(event, _SUBMISSION_INPUTS):
             submissions.check_soon(changes, event.at)

@@ -33,6 +33,7 @@ from roost.protocol.round.model_types.tree_progress import describe_fit_result, 
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
+from roost.protocol.round.preparation import WaitReason
 from roost.protocol.round.promotion import PromotionDecision, PromotionOutcome
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.wire.quantities import format_count
@@ -179,6 +180,8 @@ def _assess_model(site: ReadModel, state: ExperimentState) -> Verdict:
     if state.waiting and not state.state.final:
         subject = _WAIT_SUBJECTS.get(state.waiting.reason, "devices")
         detail = "Training starts automatically, even if you close this page."
+        if state.waiting.reason == WaitReason.APPROVAL and not state.waiting.project:
+            detail += f" It is {state.message}."  # The message names each owner's command.
         return Verdict(tone="early", headline=f"Waiting for {subject}", detail=detail)
     if not state.state.final and not is_local_baseline(state.current_round or ""):
         return assess_trend(steps, ranking, "after round")

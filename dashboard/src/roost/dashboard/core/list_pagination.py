@@ -9,13 +9,15 @@ from roost.client.state.entity_summaries import EntitySummary, SortKey, make_sor
 from roost.client.state.read_model import EntityKind, ReadModel, format_topic
 from roost.dashboard.core.response_builders import experiment_id_of_round
 from roost.protocol.round.messages import MAX_RESERVE
+from roost.protocol.round.planning.consents import TASK_PREFIX
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
 from roost.protocol.round.topics import INITIAL_MODEL_START, ROUND_STATE
-from roost.protocol.task.runtimes import DELIVERY_IMAGE
+from roost.protocol.task.runtimes import CONSENT_IMAGE, DELIVERY_IMAGE
 from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import derive_id
 
 _CURSOR_SEPARATOR: Final = "~"
+_PREPARING_PREFIXES: Final = ("deliver-", "initial-", f"{TASK_PREFIX}-")
 LISTED_BY_NAME: Final = (EntityKind.PROPLET, EntityKind.MODEL, EntityKind.SCHEDULE)
 """Kinds listed by name. Other kinds list unfinished entries first, then the newest."""
 
@@ -154,11 +156,11 @@ def _is_routine(site: ReadModel, line: EntitySummary) -> bool:
     """Return whether a task belongs to a round or prepares one, and has not failed."""
     if line.status == TaskStatus.FAILED:
         return False
-    if line.is_of_round or not line.id.startswith(("deliver-", "initial-")):  # Avoids parsing.
+    if line.is_of_round or not line.id.startswith(_PREPARING_PREFIXES):  # Avoids parsing.
         return line.is_of_round
     task = site.task(line.id)
     creates_model = task.launch is not None and task.launch.topic == INITIAL_MODEL_START.template
-    return creates_model or task.image == DELIVERY_IMAGE
+    return creates_model or task.image in (DELIVERY_IMAGE, CONSENT_IMAGE)
 
 
 def _group(site: ReadModel, line: EntitySummary) -> str:

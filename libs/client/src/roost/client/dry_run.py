@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.client.consents import ConsentProgress
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
@@ -43,6 +44,7 @@ from roost.protocol.round.messages import ExperimentStart, ExperimentState, Mode
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval
 from roost.protocol.round.planning.base_version import follow_extensions
+from roost.protocol.round.planning.consents import list_unasked
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.resume import (
     NEVER_STARTED,
@@ -116,6 +118,7 @@ def plan_experiment(
         table = _read_table(context, request)
     scheduled = _plan_later_round(wire, Occasion.SCHEDULED_ROUND, request, table)
     plan = ExperimentPlan.of(request, base, steps, scheduled.steps, notes)
+    plan = _add_consents(plan, planned.consent) if planned.consent else plan
     return _add_approvals(plan, planned.delivery) if planned.delivery else plan
 
 
@@ -297,6 +300,21 @@ def _classify_base(index: ModelIndex, request: ExperimentStart, given: PartialRe
     if given.fresh:
         return "first"
     return "production" if request.promote and line.production else "newest"
+
+
+def _add_consents(plan: ExperimentPlan, consent: ConsentProgress) -> ExperimentPlan:
+    """Add the owners who would be asked, or were asked before, to the step that awaits them."""
+    states = consent.states
+    for name in (name for name, state in states.items() if state == RECEIVING):
+        needs = list_unasked(consent.devices[name], consent.needs[name])
+        titles = " and ".join(need.title for need in needs)
+        states[name] = _UNSENT._replace(text=f"would be asked for {titles}")
+    steps = tuple(
+        f"{text} ({consent.quorum.describe(states)})" if code is Step.AWAIT_CONSENT else text
+        for code, text in zip(plan.step_codes, plan.steps, strict=True)
+    )
+    codes = {name: state.code for name, state in states.items()}
+    return plan.model_copy(update={"approvals": codes, "steps": steps})
 
 
 def _add_approvals(plan: ExperimentPlan, delivery: TrainingDelivery) -> ExperimentPlan:

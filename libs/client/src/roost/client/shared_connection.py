@@ -61,6 +61,8 @@ class RetainedCache(Protocol):
 class SharedConnection(BrokerConnection):
     """One caller's `BrokerConnection`, multiplexed over a connection that the process shares."""
 
+    awaits_owners = False  # A call would occupy one of the process's threads for days.
+
     def __init__(self, session: SessionPort, url: str, client: str, memory: RetainedCache) -> None:
         """Wrap an existing connection; see `SharedConnectionFactory`."""
         self.url, self.client, self.session = url, client, session

@@ -46,14 +46,28 @@ def plan_submission(
     )
     draft.update(model_uri=model)
     draft.is_new = rule == "new"
-    options = {**given.fields, "experiment_id": None, "requester": name_of(wire.requester)}
+    options = given.fields
     return Preparation(
         base=rule,
         defaults=tuple(name for name in _OPEN_FIELDS if options.get(name) is None),
         share=share if isinstance(share, float) else None,
         nonce=generate_id("submission"),
-        fingerprint=hashlib.sha256(json.dumps(options).encode()).hexdigest(),
+        fingerprint=_fingerprint(wire, given),
     )
+
+
+def plan_consent_wait(wire: BrokerConnection, given: PartialRequest) -> Preparation:
+    """Return the preparation of a complete request that lacks only its owners' consent."""
+    return Preparation(
+        consent_timeout_s=min(_MAX_WAIT_S, wire.approval_timeout_s),
+        nonce=generate_id("submission"),
+        fingerprint=_fingerprint(wire, given),
+    )
+
+
+def _fingerprint(wire: BrokerConnection, given: PartialRequest) -> str:
+    options = {**given.fields, "experiment_id": None, "requester": name_of(wire.requester)}
+    return hashlib.sha256(json.dumps(options).encode()).hexdigest()
 
 
 def submit(

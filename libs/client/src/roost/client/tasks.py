@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.consents import await_consent
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList
@@ -18,9 +19,10 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
-from roost.client.project_requests import UNPACKED_IMAGE, deliver_for_task
+from roost.client.project_requests import UNPACKED_IMAGE, deliver_for_task, print_note
 from roost.client.projects.packing import Project, names_folder
 from roost.client.requests import task_placement, task_sums
+from roost.client.requests.consent_needs import track_task_consent
 from roost.client.requests.defaults import build_request, check_image_reference
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.rounds import (
@@ -100,6 +102,8 @@ def prepare_task(
         )
     if project is not None:
         request = deliver_for_task(wire, request, project, tell)
+    elif request.mounts and (consent := track_task_consent(request, list_labeled_presences(wire))):
+        await_consent(wire, consent, f"task {request.task_id}", tell or print_note)
     if is_update:
         return request, True
     note, devices = tell or log_notice, list_labeled_presences(wire)

@@ -8,15 +8,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from roost.client.consents import ConsentProgress, await_consent
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import GeneratedId, generate_id, require_id
 from roost.client.model_choice import check_masked_sum_size, resolve_architecture
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.project_requests import TrainingDelivery, await_approvals, plan_training_delivery
+from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.project_requests import (
+    TrainingDelivery,
+    await_approvals,
+    plan_training_delivery,
+    print_note,
+)
 from roost.client.request_parsing import RequestKind, read_request
+from roost.client.requests.consent_needs import track_training_consent
 from roost.client.requests.defaults import build_request, check_options, resolve_labels
 from roost.client.requests.device_warnings import (
     check_incompatible_devices,
@@ -33,12 +40,12 @@ from roost.client.requests.initial_model_creation import (
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.partial_request import PartialRequest
-from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.requests.readiness_rule import has_readiness_rule, save_device_selector
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
-from roost.client.state.queries import model_index
+from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
-from roost.client.submissions import plan_submission, submit
+from roost.client.submissions import plan_consent_wait, plan_submission, submit
 from roost.client.tabular.dictionary_check import fetch_common_dictionary
 from roost.client.tabular.model_builder import (
     QueryContext,
@@ -62,8 +69,11 @@ from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex, RoundStart
 from roost.protocol.round.model_types.base import DEFAULT_ROUNDS as DEFAULT_ROUNDS  # noqa: PLC0414
 from roost.protocol.round.model_types.registry import find_model_type, type_of_version
+from roost.protocol.round.planning.approvals import describe_late_devices
 from roost.protocol.round.planning.base_version import choose_model
+from roost.protocol.round.planning.consents import TRAINING
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
+from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
 from roost.protocol.round.planning.steps import Occasion, Plan, PlanRequest, Step, plan_steps
 from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.promotion import PRODUCTION
@@ -71,8 +81,11 @@ from roost.protocol.round.request_notices import encode_notices
 from roost.protocol.round.submission import ExperimentSubmission
 from roost.protocol.round.topics import EXPERIMENT_START, MODEL, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.protocol.task.topics import PRESENCE
 from roost.tables.model_extension import SurveyScope
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import flat_fields
 
@@ -133,12 +146,14 @@ class PlannedRequest:
         facts: The facts from which the plan follows.
         delivery: The project to send, or None.
         preparation: What the coordinator needs to run the plan; None if this client must run it.
+        consent: The owners who have yet to consent, or None.
     """
 
     draft: Draft
     facts: PlanRequest
     delivery: TrainingDelivery | None = None
     preparation: Preparation | None = None
+    consent: ConsentProgress | None = None
 
     @property
     def plan(self) -> Plan:
@@ -156,6 +171,9 @@ class PlannedRequest:
             if step is Step.AWAIT_APPROVALS:
                 assert self.delivery is not None
                 await_approvals(draft, self.delivery)
+            elif step is Step.AWAIT_CONSENT:
+                if self.facts.consent == "first":  # The coordinator performs a last step.
+                    self._await_consent()
             elif step is Step.CREATE_MODEL:
                 request = resolve_labels(context.wire, draft.request)
                 ensure_program_model(context.wire, request, context.tell)
@@ -164,6 +182,18 @@ class PlannedRequest:
             else:
                 _TABLE_STEPS[step](draft, str(draft.dataset))
         return (completed or draft.complete()).request
+
+    def _await_consent(self) -> None:
+        """Wait for the owners, and leave out the devices that the request can do without."""
+        draft, request = self.draft, self.draft.request
+        assert self.consent is not None
+        note = NoticeReporter.of(draft.context.tell, fallback=print_note, records_info=False)
+        label = f"experiment {request.experiment_id}" if request.experiment_id else "a round"
+        await_consent(draft.context.wire, self.consent, label, note)
+        trainers, late = self.consent.quorum.trainers, self.consent.awaited
+        if not has_readiness_rule(request) and (left_out := [n for n in late if n in trainers]):
+            note.warn(describe_late_devices(abbreviate_names(left_out)))
+            draft.update(labels=None, participants=tuple(n for n in trainers if n not in late))
 
     def assume_success(self) -> PartialRequest:
         """Return the request as if every step succeeded, without running any step."""
@@ -195,6 +225,44 @@ def plan_request(
     Raises:
         RoostError: If the request is invalid or bound to fail.
     """
+    planned = _plan_model(context, given, extra, may_submit=may_submit)
+    planned.consent = None if planned.delivery else _track_consent(planned.draft)
+    if planned.consent is not None:
+        is_last = may_submit and _can_wait_last(planned, planned.consent)
+        planned.facts = replace(planned.facts, consent="last" if is_last else "first")
+    return planned
+
+
+def _track_consent(draft: Draft) -> ConsentProgress | None:
+    """Return the owners whom a request must ask. Without participants, all holders train."""
+    wire, request = draft.context.wire, draft.preview_reading()
+    mount = dataset_name(request)
+    presences = list_retained(wire, PRESENCE, Presence)
+    if not any(mount in device.guarded for device in presences):
+        return None
+    if not request.has_participants:
+        holders = {device.proplet_id for device in presences if mount in device.mounts}
+        online = online_proplets(wire, draining=False, labels=request.labels or {})
+        trainers = exclude_spare_devices(online, request.test_on, request.reserve or ())
+        request = request.replace(participants=tuple(n for n in trainers if n in holders))
+    return track_training_consent(request, presences)
+
+
+def _can_wait_last(planned: PlannedRequest, consent: ConsentProgress) -> bool:
+    """Return whether the steps that this client runs need no consent that is still missing."""
+    mount, steps = dataset_name(planned.draft.request), planned.plan.steps
+    devices = (consent.devices[name] for name in consent.awaited)
+    may_query = all(device.allows_purpose(mount, TRAINING) is not False for device in devices)
+    is_blocked = Step.COUNT_ROWS in steps or not (
+        may_query or _TABLE_STEPS.keys().isdisjoint(steps)
+    )
+    return planned.preparation is None and not is_blocked
+
+
+def _plan_model(
+    context: QueryContext, given: PartialRequest, extra: Features, *, may_submit: bool
+) -> PlannedRequest:
+    """Plan everything but the wait for consent."""
     wire, note = context.wire, NoticeReporter.of(context.tell)
     check_incompatible_devices(note, wire, given)
     given, chosen = resolve_alias(wire, given), given.architecture
@@ -298,10 +366,15 @@ def prepare_experiment(
     note = NoticeReporter(tell)
     with sample_large_fleet(wire, resolve_alias(wire, given), note) as sampled:
         planned = plan_request(QueryContext(wire, timeout_s, note), sampled, may_submit=True)
-        if planned.preparation is None:
+        request: ExperimentStart
+        if planned.consent is not None and planned.facts.consent == "last":
+            request = submit(wire, planned.run(), plan_consent_wait(wire, given), None)
+        elif planned.preparation is None:
             request = build_request(ExperimentStart, planned.run().fields)
         else:
-            request = submit(wire, planned.assume_success(), planned.preparation, planned.delivery)
+            timeout = {"consent_timeout_s": wire.approval_timeout_s if planned.consent else None}
+            preparation = planned.preparation.model_copy(update=timeout)
+            request = submit(wire, planned.assume_success(), preparation, planned.delivery)
     report_experiment_notes(note, request, given)
     return request.with_notices(note.notices)
 

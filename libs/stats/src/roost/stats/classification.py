@@ -7,7 +7,6 @@ from typing import Any, Final, Self
 import numpy as np
 from roost.client.errors import RoostError, UsageError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
-from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.task.secure_sum.sum_thresholds import CellRule
 from roost.stats.inference import Array
 from roost.stats.options import check_integer, check_range
@@ -36,7 +35,6 @@ class Classifier:
         is_private: Whether it was trained with DP-SGD, which holds out other rows.
         is_regression: Whether it began as a published `glm`, which holds out no rows.
         rule: Its stored positive class and threshold; None means the last class and 0.5.
-        new_guest_feature: What only the current statistics guest can score, or None.
     """
 
     topic: str
@@ -44,7 +42,6 @@ class Classifier:
     is_private: bool = False
     is_regression: bool = False
     rule: DecisionRule | None = None
-    new_guest_feature: str | None = None
 
     @classmethod
     def from_metadata(
@@ -53,9 +50,7 @@ class Classifier:
         """Describe a version by its metadata, which must have a schema."""
         schema = schema_from_json(metadata["schema"])
         rule = DecisionRule.of(schema.output.classes, metadata)
-        model_type = find_model_type(metadata.get("architecture"))
-        feature = f"a model of {model_type.title}" if model_type.is_fitted else None
-        return cls(topic, schema, is_private, METADATA_KEY in metadata, rule, feature)
+        return cls(topic, schema, is_private, METADATA_KEY in metadata, rule)
 
 
 @dataclass(frozen=True)
@@ -86,8 +81,7 @@ def roc(
         raise UsageError(f"{model.topic} predicts a number, but a ROC curve needs a classifier")
     index, threshold = _choose_rule(model, positive, threshold)
     all_rows |= model.is_regression
-    required = _required_inputs(study, model)
-    _require_guest(study, model)
+    required = [column.name for column in model.schema.inputs if column.required]
     query: dict[str, Any] = {"op": "scores", "bins": bins, "positive": output.classes[index]}
     query["rows"] = "all" if all_rows else "held_out_private" if model.is_private else "held_out"
     if holdout is not None:
@@ -163,22 +157,6 @@ def _choose_rule(
         return rule.index, rule.threshold or _DEFAULT_THRESHOLD
     check_range("threshold", threshold, 0, 1)
     return rule.index, threshold
-
-
-def _require_guest(study: Study, model: Classifier) -> None:
-    """Raise `AnalysisRefusedError` if an owner allows no guest that can score the model."""
-    if model.new_guest_feature:
-        study.require_current_guest(model.new_guest_feature, is_new=True)
-    if model.schema.output.yes_no or any(column.yes_no for column in model.schema.inputs):
-        study.require_reconciling_guest()
-
-
-def _required_inputs(study: Study, model: Classifier) -> list[str]:
-    """Return the inputs without which a row has no score, and refuse a guest that imputes them."""
-    names = [column.name for column in model.schema.inputs if column.required]
-    if names:
-        study.require_current_guest("a model from `roost stats glm`", is_new=True)
-    return names
 
 
 def _read_scores(study: Study, block: Block, bins: int) -> _Scores | None:

@@ -5,10 +5,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from roost.stats.moments import MOMENTS_SECTION, Moments
-from roost.stats.policies import list_devices
 from roost.stats.study import Study
 from roost.stats.totals import Section
-from roost.wire.notes import Note
 
 
 def find_dominated(
@@ -21,19 +19,7 @@ def find_dominated(
         columns: The published moments of each column, by block index.
         keys: The other keys of the query that summed them.
     """
-    policies = study.policies
-    if not (columns and policies.has_thresholds):
-        return set()
-    # Stored: 0.4.0
-    if policies.requiring_earlier_guest:
-        study.note(
-            Note.warning(
-                "the check that no single person dominates a mean and standard deviation was "
-                "skipped, because only an earlier statistics guest is allowed on "
-                f"{list_devices(policies.requiring_earlier_guest)}. After upgrading, an owner can "
-                f"run `roost stats allow --dataset {policies.mount}`."
-            )
-        )
+    if not (columns and study.policies.has_thresholds):
         return set()
     dominated = set()
     blocks = range(0 if study.options.per_device else study.block_count)

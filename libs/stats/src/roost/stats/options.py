@@ -14,6 +14,7 @@ from roost.tables import PublicColumns, TableError, read_sample
 _MAX_ROWS: Final = 1000
 _MAX_COUNT: Final = 10**9
 _EPSILON_RANGE: Final = (0.01, 100.0)
+DEFAULT_MIN_COUNT: Final = 5
 MAX_HOLDOUT: Final = 0.5
 """The largest share of people that a Cox model can hold out."""
 
@@ -45,7 +46,8 @@ class Options:
         by: A categorical column; the analysis is repeated for each of its categories.
         devices: The devices to include; empty for all online devices that have the dataset.
         per_device: Whether to report each device separately, which every owner must allow.
-        min_count: The smallest number of people that a published count may describe.
+        min_count: The smallest number of people that a published count may describe. Below the
+            default, the owners must consent. The default rises to what an owner requires.
         levels: The categories of columns, in order. The first is a model's reference category.
         bounds: The public range of numeric columns, for histograms and differential privacy.
         sample: A public table from which to take missing `levels` and `bounds`.
@@ -60,7 +62,7 @@ class Options:
     by: str | None = None
     devices: Sequence[str] = ()
     per_device: bool = False
-    min_count: int = 5
+    min_count: int = DEFAULT_MIN_COUNT
     levels: Mapping[str, Sequence[str]] = field(default_factory=dict)
     bounds: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     sample: str | Path | None = None
@@ -84,6 +86,11 @@ class Options:
     def filters(self) -> tuple[str, ...]:
         """The expressions of `where`."""
         return (self.where,) if isinstance(self.where, str) else tuple(self.where)
+
+    @property
+    def pooled_threshold(self) -> int:
+        """The `min_count` that its sums enforce. Counts with noise have none."""
+        return self.min_count if self.epsilon is None else 1
 
     def _validate(self) -> None:
         check_integer("min_count", self.min_count, 1, _MAX_COUNT)

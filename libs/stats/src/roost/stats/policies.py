@@ -5,20 +5,24 @@ Devices enforce their policies themselves. These checks only fail early, and exp
 
 import difflib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final, Self
 
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client_wasm.images import statistics_images
 from roost.protocol.round.model_types.tree_terms import only_allows_trees
+from roost.protocol.round.planning.consents import PER_DEVICE_SETTING, Need, build_statistics_need
 from roost.protocol.task.accounting import Renyi
 from roost.protocol.task.compatibility import takes_work
+from roost.protocol.task.owner_policy import MIN_COUNT_SETTING, MountPolicy
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.privacy_budgets import Budget, format_epsilon
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.stats.columns import other_spellings
 from roost.stats.errors import AnalysisRefusedError
-from roost.stats.options import MAX_HOLDOUT, Options
+from roost.stats.options import DEFAULT_MIN_COUNT, MAX_HOLDOUT, Options
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.releases import SUPPORTED_RELEASES
 
@@ -82,31 +86,19 @@ class Policies:
 
     Attributes:
         mount: The mount.
-        image: The reference of the statistics guest.
         presences: The presence of each selected device, sorted by name.
         offline: The devices that may have the mount, but were left out because they are offline.
-        requiring_earlier_guest: The devices for whose sake `image` is one of the first two guests.
-        requiring_0_5: Likewise for the third guest, which lacks holdouts and reconciled columns.
-        outdated: Those among them that require the first guest, which lacks many operations.
     """
 
     mount: str
-    image: str
     presences: tuple[Presence, ...]
     offline: tuple[str, ...] = ()
-    # Stored: 0.4.0
-    requiring_earlier_guest: tuple[str, ...] = ()
-    # Stored: 0.5.0
-    requiring_0_5: tuple[str, ...] = field(default=(), kw_only=True)
-    # Stored: 0.2.0
-    outdated: tuple[str, ...] = ()
 
     @classmethod
     def select(
         cls,
         presences: Iterable[Presence],
         options: Options,
-        image: str,
         releases: Sequence[str] = SUPPORTED_RELEASES,
     ) -> Self:
         """Select the requested devices, or else all online devices that have the mount.
@@ -140,18 +132,45 @@ class Policies:
                 f"a secure sum needs {MIN_SUM_DEVICES} to {MAX_SUM_DEVICES:,} devices, but "
                 f"{mount!r} is available on {len(names)}: {list_devices(names)}{absent}"
             )
-        return cls(mount, image, tuple(known[name] for name in names), tuple(offline))
+        return cls(mount, tuple(known[name] for name in names), tuple(offline))
 
     @property
     def devices(self) -> tuple[str, ...]:
         """The names of the selected devices."""
         return tuple(presence.proplet_id for presence in self.presences)
 
+    @cached_property
+    def image(self) -> str:
+        """The statistics guests, of which each device runs the first that it allows."""
+        current, *previous = images = statistics_images()
+        # Peer: 0.6.0
+        needing = [p for p in self.presences if self._choose_image(p) != current]
+        # Named partners must all run the same guest.
+        if any(policy.partners for p in needing for policy in self._policies(p)):
+            return " ".join(previous)
+        return " ".join(images) if needing else current
+
     @property
     def has_thresholds(self) -> bool:
         """Whether any owner has set `min_subset` or `min_cell` above 1."""
         settings = [terms for presence in self.presences for terms in self._settings(presence)]
         return any(_largest(settings, key) > 1 for key in ("min_subset", "min_cell"))
+
+    def apply_min_count(self, options: Options) -> Options:
+        """Raise the default `min_count` to the highest that an owner requires."""
+        if options.min_count != DEFAULT_MIN_COUNT:
+            return options
+        required = (_largest(self._settings(p), MIN_COUNT_SETTING) for p in self.presences)
+        return replace(options, min_count=max(options.min_count, *required))
+
+    def list_needs(self, options: Options) -> list[Need]:
+        """Return the consent that an analysis needs, and the defaults that it loosens."""
+        settings: dict[str, Any] = {}
+        if options.pooled_threshold < DEFAULT_MIN_COUNT:
+            settings[MIN_COUNT_SETTING] = options.pooled_threshold
+        if options.per_device:
+            settings[PER_DEVICE_SETTING] = True
+        return [build_statistics_need(self.mount, " ".join(statistics_images()), settings)]
 
     def budgets(self) -> dict[str, Budget]:
         """Return the mount's privacy budget on each device that has one."""
@@ -186,23 +205,16 @@ class Policies:
             if not all(any(_allows(s, name) for name in analyses) for s in self._settings(presence))
         )
 
-    def requiring(self, image: str) -> tuple[str, ...]:
-        """Return the devices whose consent or terms cover `image`, but not the selected guest."""
-        mount = self.mount
-        return tuple(
-            p.proplet_id
-            for p in self.presences
-            if (p.may_read(mount, image) and not p.may_read(mount, self.image))
-            or any(t not in p.policies_for(mount, self.image) for t in p.policies_for(mount, image))
-        )
-
-    def check(self, analysis: str, columns: Sequence[str], options: Options) -> None:
-        """Reject an analysis that a published policy forbids.
+    def check(
+        self, analysis: str, columns: Sequence[str], options: Options, exempt: Container[str] = ()
+    ) -> None:
+        """Reject an analysis that a published policy forbids, except on the `exempt` devices.
 
         Raises:
             UsageError: If `epsilon` is given for an analysis that does not support it.
             AnalysisRefusedError: If a device would refuse it.
         """
+        threshold = self.apply_min_count(options).pooled_threshold
         if options.epsilon is not None and analysis not in NOISY_ANALYSES:
             raise UsageError(
                 f"{analysis} does not support --epsilon; only {', '.join(NOISY_ANALYSES)} do"
@@ -210,12 +222,14 @@ class Policies:
         _refuse(
             (presence.proplet_id, reason)
             for presence in self.presences
+            if presence.proplet_id not in exempt
             for reason in self._objections(
                 presence,
                 analysis,
                 columns,
                 is_noisy=options.epsilon is not None,
                 per_device=options.per_device,
+                min_count=threshold,
             )
         )
 
@@ -227,7 +241,7 @@ class Policies:
         _refuse(
             (presence.proplet_id, f"{user or 'an unidentified user'} may not ask; {fix}")
             for presence in self.presences
-            for policy in presence.policies_for(self.mount, self.image)
+            for policy in self._policies(presence)
             if policy.requesters is not None and user not in policy.requesters
         )
 
@@ -287,8 +301,14 @@ class Policies:
         lists = (_names(settings, "columns") for settings in self._settings(presence))
         return [set(names) for names in lists if names is not None]
 
+    def _choose_image(self, presence: Presence) -> str:
+        return presence.choose_image(self.mount, " ".join(statistics_images()))
+
+    def _policies(self, presence: Presence) -> tuple[MountPolicy, ...]:
+        return presence.policies_for(self.mount, self._choose_image(presence))
+
     def _settings(self, presence: Presence) -> list[Mapping[str, Any]]:
-        policies = presence.policies_for(self.mount, self.image)
+        policies = self._policies(presence)
         entries = [policy.settings for policy in policies if policy.settings is not None]
         if all(map(only_allows_trees, entries)):
             return [*entries]
@@ -304,14 +324,16 @@ class Policies:
         *,
         is_noisy: bool,
         per_device: bool,
+        min_count: int | None = None,
     ) -> Iterator[str]:
         allow = f"`roost stats allow --dataset {self.mount}"
         if not presence.supports_secure_sums:
             yield "it does not support secure sums; upgrade it, or leave it out with --on"
-        if presence.may_read(self.mount, self.image) is False:
+        image = self._choose_image(presence)
+        if presence.may_read(self.mount, image) is False:
             yield f"this release's statistics guest is not allowed; the owner can run {allow}`"
             return
-        if (least := presence.min_sum_size(self.mount, self.image)) > len(self.presences):
+        if (least := presence.min_sum_size(self.mount, image)) > len(self.presences):
             yield f"a sum must have {least} devices, but this one has {len(self.presences)}"
         if self.mount in presence.budgets and not is_noisy:
             yield (
@@ -321,6 +343,13 @@ class Policies:
         settings = self._settings(presence)
         if not all(_allows(entry, analysis) for entry in settings):
             yield f"{analysis} is not allowed; the owner can add it to {allow} --analyses`"
+        required = 0 if self.mount in presence.budgets else _largest(settings, MIN_COUNT_SETTING)
+        if min_count is not None and min_count < required:
+            fix = "leave out --epsilon" if is_noisy else f"use --min-count {required}"
+            yield (
+                f"a published count must cover {required} people; {fix}, or the owner can run "
+                f"{allow} --min-count {min_count}`"
+            )
         lists = self._column_lists(presence)
         if forbidden := [name for name in columns if any(name not in names for names in lists)]:
             hint = suggest_column(forbidden[0], set.intersection(*lists))

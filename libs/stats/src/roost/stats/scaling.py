@@ -7,10 +7,9 @@ from dataclasses import replace
 from typing import Final, TypeVar, cast
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.mqtt.connection import image_reference, list_retained
+from roost.client.mqtt.connection import list_retained
 from roost.client.rounds import ConnectionFactory
 from roost.client.tabular.dictionary_model import MIDPOINTS_NOTICE
-from roost.client_wasm import stats_guest_digest
 from roost.protocol.task.compatibility import takes_work
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
@@ -21,7 +20,7 @@ from roost.stats.options import Options
 from roost.stats.policies import Policies, list_devices
 from roost.stats.results import Result
 from roost.stats.study import Study
-from roost.stats.transport import choose_guest, open_study
+from roost.stats.transport import open_study
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
@@ -119,9 +118,7 @@ def select_tables(
     options = Options.build(dataset)
     chosen = holders[dataset]
     while True:  # A smaller sum can break another owner's minimum number of devices.
-        policies = choose_guest(
-            Policies.select(chosen, options, image_reference(stats_guest_digest()), releases)
-        )
+        policies = Policies.select(chosen, options, releases)
         try:
             policies.check_requester(user)
             policies.check("describe", [], options)

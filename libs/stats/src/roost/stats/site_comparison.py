@@ -10,7 +10,7 @@ from roost.client_wasm.stats_vectors import WIDE_DIGITS, decode_number
 from roost.protocol.task.secure_sum.sum_thresholds import CellRule
 from roost.stats.columns import NUMBER, Column, has_abbreviation
 from roost.stats.errors import AnalysisRefusedError
-from roost.stats.policies import Policies, list_devices
+from roost.stats.policies import Policies
 from roost.stats.totals import Cell, Copy, Section, single_cell
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.notes import Note, NoteLike
@@ -145,14 +145,7 @@ class SiteComparison:
         return []
 
     def _require_consent(self, analyses: Sequence[str], what: str) -> None:
-        policies = self._policies
-        if policies.outdated:
-            raise _SkippedError(
-                f"only an earlier statistics guest is allowed on {list_devices(policies.outdated)}"
-                f"; after upgrading, an owner can run "
-                f"`roost stats allow --dataset {policies.mount}`"
-            )
-        if refusing := policies.refusing(analyses):
+        if refusing := self._policies.refusing(analyses):
             raise _SkippedError(f"the policy of {refusing} does not allow {what}")
 
     def _sum(

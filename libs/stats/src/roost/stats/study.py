@@ -30,7 +30,7 @@ from roost.stats.errors import CohortChangedError
 from roost.stats.filters import MAX_CONDITIONS, Condition, parse_filter
 from roost.stats.labels import Labels
 from roost.stats.options import Options
-from roost.stats.policies import Policies, refusal, suggest_column
+from roost.stats.policies import Policies, suggest_column
 from roost.stats.results import Cohort, Result, Row, to_json_types
 from roost.stats.site_comparison import SiteComparison, schema_warnings
 from roost.stats.totals import Cell, Copy, Layout, Section
@@ -116,7 +116,8 @@ class Study:
         summer: Summer,
         fetch_dictionary: Callable[[], DataDictionary | None] = lambda: None,
     ) -> None:
-        self.analysis, self.options, self.policies = analysis, options, policies
+        self.analysis, self.policies = analysis, policies
+        self.options = policies.apply_min_count(options)
         self.columns: dict[str, Column] = {}
         self.derived: dict[str, Derived] = {}
         self.fitted_levels: dict[str, list[str]] = {}
@@ -224,32 +225,6 @@ class Study:
             self.by_axis = self.columns[by].axis()
             if not self.is_noisy:
                 self._count_groups(by)
-
-    def require_current_guest(self, feature: str, *, is_new: bool = False) -> None:
-        """Raise `AnalysisRefusedError` if an owner allows only a guest that lacks a feature.
-
-        Guests before 0.5.0 lack a feature that `is_new`, and that of 0.2.0 also lacks the others.
-        """
-        devices = self.policies.requiring_earlier_guest if is_new else self.policies.outdated
-        self._refuse_earlier_guest(feature, devices)
-
-    def require_reconciling_guest(self) -> None:
-        """Raise `AnalysisRefusedError` if a guest would take yes and no for unknown categories."""
-        self.require_guest_after_0_5("a model with reconciled yes/no columns")
-
-    def require_guest_after_0_5(self, feature: str) -> None:
-        """Raise `AnalysisRefusedError` if an owner allows only a guest of 0.5.0 or earlier."""
-        devices = {*self.policies.requiring_earlier_guest, *self.policies.requiring_0_5}
-        self._refuse_earlier_guest(feature, sorted(devices))
-
-    def _refuse_earlier_guest(self, feature: str, devices: Sequence[str]) -> None:
-        reason = (
-            f"{feature} needs this release's statistics guest, but only an earlier one is allowed; "
-            "after upgrading, the owner can run "
-            f"`roost stats allow --dataset {self.policies.mount}`"
-        )
-        if error := refusal(((name, reason) for name in devices), "would refuse"):
-            raise error
 
     def has_column(self, name: str) -> bool:
         """Return whether any device has an allowed column of this name. It works before `open`."""
@@ -651,7 +626,7 @@ class Study:
         request = {"v": 1, "data": self.options.data, **query, **definitions(query, self.derived)}
         try:
             total = self._summer(
-                request, layout.thresholds(min_count or self.options.min_count), model
+                request, layout.thresholds(max(min_count or 0, self.options.min_count)), model
             )
         except RoostError as error:
             if error.details.get("reason") == BELOW_THRESHOLD and self.notes:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.consents import await_consent, track_consent
 from roost.client.errors import NoBroker, RoostError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import (
@@ -22,14 +23,17 @@ from roost.client.mqtt.connection import (
     image_reference,
     list_retained,
 )
+from roost.client.project_requests import print_note
 from roost.client.requests.incompatible_devices import check_compatibility
 from roost.client.requests.partners import check_partners
 from roost.client.rounds import LOOKUP_TIMEOUT_S
 from roost.client.state.participant_failures import describe_task_failure
 from roost.client.tabular.dictionary_check import fetch_shared_dictionary
 from roost.client.wasm_images import publish_image
-from roost.client_wasm import released_stats_guests, stats_guest_digest, stats_guest_path
+from roost.client_wasm.images import guest_files
+from roost.protocol.round.planning.approvals import ApprovalQuorum
 from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sum_thresholds import BELOW_THRESHOLD, SumThresholds
@@ -88,11 +92,11 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
     presences = list_retained(wire, PRESENCE, Presence)
     holders = (presence for presence in presences if options.data in presence.mounts)
     check_compatibility(wire, holders, options.devices, None)
-    image = image_reference(stats_guest_digest())
-    policies = choose_guest(Policies.select(presences, options, image, wire.releases))
+    policies = Policies.select(presences, options, wire.releases)
     policies.check_requester(name_of(wire.requester))
     description = summarize_request(analysis, subject, options)
-    latest = {presence.proplet_id: presence for presence in presences}
+    policies = _obtain_consent(wire, policies, analysis, options, description)
+    latest = {presence.proplet_id: presence for presence in (*presences, *policies.presences)}
     summer = _BrokerSummer(wire, analysis, description, options.timeout_s, policies, latest)
     dictionary = partial(
         fetch_shared_dictionary, wire, policies.presences, policies.mount, LOOKUP_TIMEOUT_S
@@ -100,29 +104,20 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
     return Study(analysis, options, policies, summer, dictionary)
 
 
-# Stored: 0.5.0
-def choose_guest(policies: Policies) -> Policies:
-    """Switch to an earlier release's guest if an owner's consent or terms cover only that one."""
-    newest, *later, first = map(image_reference, released_stats_guests())
-    if devices := policies.requiring(newest):  # It has every analysis.
-        policies = replace(policies, image=newest, requiring_0_5=devices)
-    for image in (*later, first):
-        if devices := policies.requiring(image):
-            policies = replace(
-                policies,
-                image=image,
-                requiring_earlier_guest=tuple(
-                    sorted({*policies.requiring_earlier_guest, *devices})
-                ),
-                outdated=devices if image == first else (),
-            )
-    return policies
-
-
-def guest_file(image: str) -> tuple[str, Path]:
-    """Return the digest and the path of the statistics guest that an image reference names."""
-    guests = {stats_guest_digest(): stats_guest_path(), **released_stats_guests()}
-    return next(guest for guest in guests.items() if image_reference(guest[0]) == image)
+def _obtain_consent(
+    wire: BrokerConnection, policies: Policies, analysis: str, options: Options, label: str
+) -> Policies:
+    """Wait for the owners whose terms do not cover an analysis, and return their new terms."""
+    needs, devices = policies.list_needs(options), policies.devices
+    consent = track_consent(
+        policies.presences, lambda _: needs, ApprovalQuorum(devices, len(devices))
+    )
+    if consent is None:
+        return policies
+    # Nobody is asked in vain, since an analysis needs all of its devices.
+    policies.check(analysis, [], options, exempt=consent.awaited)
+    await_consent(wire, consent, label, print_note)
+    return replace(policies, presences=tuple(consent.devices.values()))
 
 
 def summarize_request(analysis: str, subject: str, options: Options) -> str:
@@ -200,19 +195,26 @@ class _BrokerSummer:
         check_partners(
             wire, self._presences.values(), policies.devices, policies.mount, policies.image
         )
-        digest, path = guest_file(policies.image)
-        if wire.retained(BLOB_MANIFEST.format(owner=OPERATOR, sha256=digest)) is None:
-            try:
-                publish_image(wire, path)
-            except NoBroker:
-                raise
-            except RoostError as error:
-                raise RoostError(
-                    f"the broker lacks the statistics guest, and publishing it failed ({error}); "
-                    "restart `roost up`, or run one analysis with `roost stats` as an analyst"
-                ) from error
+        for digest, path in guest_files().items():
+            if image_reference(digest) in policies.image.split(" "):
+                _offer_guest(wire, digest, path)
         wire.subscribe(*(PRESENCE.format(proplet_id=device) for device in policies.devices))
         wire.subscribe_changes(WORKLOADS_STATE.template)
+
+
+def _offer_guest(wire: BrokerConnection, digest: str, path: Path) -> None:
+    """Publish a statistics guest, unless the broker has it."""
+    if wire.retained(BLOB_MANIFEST.format(owner=OPERATOR, sha256=digest)) is not None:
+        return
+    try:
+        publish_image(wire, path)
+    except NoBroker:
+        raise
+    except RoostError as error:
+        raise RoostError(
+            f"the broker lacks the statistics guest, and publishing it failed ({error}); "
+            "restart `roost up`, or run one analysis with `roost stats` as an analyst"
+        ) from error
 
 
 class _PendingSum:
@@ -312,7 +314,7 @@ class _PendingSum:
         latest = tuple(self._presences[device] for device in self._policies.devices)
         policies = replace(self._policies, presences=latest)
         refusals = [
-            (device, policies.explain_refusal(device, task.message, analysis, query))
+            (device, _explain_refusal(policies, device, task, analysis, query))
             for device, task in failed.items()
             if task.reason == DATA_REFUSED.name
         ]
@@ -336,6 +338,14 @@ class _PendingSum:
         return WaitTimeoutError(
             f"the secure sum {self._id} did not finish; is the {service} running?"
         )
+
+
+def _explain_refusal(
+    policies: Policies, device: str, task: TaskState, analysis: str, query: Mapping[str, Any]
+) -> str:
+    if task.message_code in (MessageCode.NEEDS_CONSENT, MessageCode.CONSENT_WITHDRAWN):
+        return task.message or ""  # It names the cause, and the owner's command.
+    return policies.explain_refusal(device, task.message, analysis, query)
 
 
 def _explain_task_failures(failed: Mapping[str, TaskState]) -> RoostError | None:

@@ -13,6 +13,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import (
     conclusion,
+    consent_requests,
     fedbuff,
     learning_curves,
     lifecycle,
@@ -50,6 +51,7 @@ from roost.coordinator.core.experiment.state import (
     Origin,
     Preparing,
     Timing,
+    Training,
     Waiting,
 )
 from roost.coordinator.core.experiment.sum_encoding import (
@@ -126,18 +128,23 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         transition = conclusion.fail(experiment, conflict)
     elif preparation is not None:
         submission = Submission.of(preparation, order)
-        project = submission.waiting.project
         waiting = replace(
             phases.enter(experiment, Preparing(submission)),
             origin=replace(experiment.origin, fingerprint=preparation.fingerprint),
-            message=f"waiting for devices to receive project {project}"
-            if project
-            else "waiting for the initial model",
+            message=_describe_first_wait(submission),
         )
         transition = waiting, (note("experiment.submitted", experiment_id=order.experiment_id),)
     else:
         transition = begin(changes, experiment, event.at)
     apply_change(changes, transition, event.at)
+
+
+def _describe_first_wait(submission: Submission) -> str:
+    if project := submission.waiting.project:
+        return f"waiting for devices to receive project {project}"
+    if submission.preparation.consent_timeout_s is not None:
+        return "waiting for devices to receive the request for their owners' consent"
+    return "waiting for the initial model"
 
 
 def begin(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
@@ -362,6 +369,7 @@ def on_table_checked(changes: StateChanges, event: TableModelChecked | TableSurv
 
 def _retry_waiting(changes: StateChanges, known: Experiment, phase: Waiting, at: float) -> None:
     """Try to start a waiting experiment's next round; publish its state only if it changed."""
+    consent_requests.ask_owners(changes, known, at)
     refreshed = _with_stragglers(known, fedbuff.last_training_round(changes, known, at))
     change = request_next_round(refreshed, at, FleetSnapshot.of(changes), phase.storage_faults)
     _apply_if_changed(changes, known, change, at)
@@ -380,6 +388,8 @@ def apply_change(changes: StateChanges, change: ExperimentChange, at: float) -> 
     """Store and publish a changed experiment, and evict the oldest finished ones."""
     change = promotion.start_when_due(changes, change, at)
     change = table_checks.start_when_due(changes, change, at)
+    if change[0].request.at_least is not None and isinstance(change[0].phase, Training | Waiting):
+        consent_requests.ask_owners(changes, change[0], at)  # Devices may have joined.
     if change[0].comparison is None:  # A final fit's request is complete.
         change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
@@ -387,6 +397,7 @@ def apply_change(changes: StateChanges, change: ExperimentChange, at: float) -> 
     if published_status(after).final:
         ended_at = changes.clock_steps.wall_time(at)
         after = replace(after, results=replace(after.results, ended_at=ended_at))
+        consent_requests.forget(changes, after.experiment_id)
     before = changes.get(kinds.EXPERIMENT, after.experiment_id)
     is_redirected = before is not None and before.restored_uri != after.restored_uri
     last = fedbuff.last_training_round(changes, after, at)

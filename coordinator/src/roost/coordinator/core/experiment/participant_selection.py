@@ -1,6 +1,6 @@
 """The selection of the participants of an experiment's next training round (RULE-001 ff.)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final, TypeAlias
 
@@ -13,6 +13,7 @@ from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.planning.schedule import RoundStartDelay
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
 from roost.protocol.round.notices import Notice, NoticeCode
+from roost.protocol.round.planning.consents import REFUSED_CODES
 from roost.wire.name_lists import abbreviate_names
 
 RECHECK_INTERVAL_S: Final = 5.0
@@ -128,8 +129,24 @@ def _select_ready(
         invited = client_sampling.sample_uniformly(free, count, draw)
     quorum = min(request.k_of_n, max(needed, len(invited) + len(ready) - len(free)))
     devices = replace(devices, invitations=invitations, ready=ready)
-    experiment = add_notices(experiment, _incompatibility_notices(hindered, fleet))
+    notices = _incompatibility_notices(hindered, fleet) + _consent_notices(request, hindered, fleet)
+    experiment = add_notices(experiment, notices)
     return replace(experiment, devices=devices), Training(invited, quorum)
+
+
+def _consent_notices(
+    request: ExperimentStart, reasons: Mapping[str, str | None], fleet: FleetSnapshot
+) -> list[Notice]:
+    """Name the candidates that are left out because their owners have refused (EXP-112)."""
+    unready = (name for name, reason in reasons.items() if reason is not None)
+    states = {
+        name: device_readiness.assess_device_consent(request, fleet, name) for name in unready
+    }
+    return [
+        Notice.of(NoticeCode.DEVICE_LEFT_OUT, f"rounds ran without a device: {state.text}", [name])
+        for name, state in states.items()
+        if state.code in REFUSED_CODES
+    ]
 
 
 def _incompatibility_notices(names: Iterable[str], fleet: FleetSnapshot) -> list[Notice]:

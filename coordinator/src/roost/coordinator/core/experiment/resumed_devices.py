@@ -12,13 +12,17 @@ from roost.coordinator.core.experiment.differencing import (
 )
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.state import Experiment
+from roost.coordinator.core.planning.device_consents import assess_devices
 from roost.coordinator.core.planning.device_readiness import (
     FleetSnapshot,
+    assess_device_consent,
     selected_devices,
     unmet_requirements,
 )
 from roost.protocol.round.messages import ExperimentResume, ExperimentStart
 from roost.protocol.round.notices import Notice, NoticeCode
+from roost.protocol.round.planning.approvals import READY, WITHDRAWN, assess_approval
+from roost.protocol.round.planning.consents import REFUSED_CODES
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.resume import (
     apply_resume,
@@ -28,6 +32,7 @@ from roost.protocol.round.planning.resume import (
     find_unknown_device_error,
     list_added_devices,
 )
+from roost.protocol.task.projects import project_digest
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.notes import INFO, WARNING
 
@@ -66,8 +71,25 @@ def change_devices(
         experiment = replace(experiment, payload=request.encode().decode())
         history = replace(history, ready=tuple(sorted({*history.ready} & {*devices})))
     replaced = {*experiment.devices.needed} & {*devices} & fleet.proplets.keys()
+    _require_not_refused(request, fleet)
     _require_able(request, list_added_devices(before, options, replaced), fleet)
     return add_notices(replace(experiment, devices=history), notices)
+
+
+def _require_not_refused(request: ExperimentStart, fleet: FleetSnapshot) -> None:
+    """Reject a resume that needs a device whose owner has rejected or withdrawn its consent."""
+    quorum, states = assess_devices(request, fleet)
+    digest = project_digest(request.task_wasm_image)
+    for name in states.keys() & fleet.proplets.keys() if digest else ():
+        state = assess_approval(
+            fleet.proplets[name].capabilities, digest or "", (), is_offline=False
+        )
+        if state == WITHDRAWN:
+            states[name] = state._replace(text="its owner withdrew the approval of the project")
+    refused = {name: state.text for name, state in states.items() if state.code in REFUSED_CODES}
+    if not quorum.is_met({name: READY for name in states if name not in refused}):
+        name, reason = next(iter(refused.items()))
+        raise ResumeError(describe_unable_device(name, reason))
 
 
 def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapshot) -> None:
@@ -77,7 +99,8 @@ def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapsh
         runtimes, programs = capabilities.runtimes, capabilities.programs
         if problem := find_missing_code_error(request, name, runtimes, programs):
             raise ResumeError(problem)
-        if why := next(unmet_requirements(request, capabilities), None):
+        is_awaited = assess_device_consent(request, fleet, name) != READY
+        if not is_awaited and (why := next(unmet_requirements(request, capabilities), None)):
             raise ResumeError(describe_unable_device(name, why))
 
 

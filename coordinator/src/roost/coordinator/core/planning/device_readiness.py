@@ -12,7 +12,7 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import PropletCapabilities, PropletInfo
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.coordinator.core.planning.removed_devices import list_removed
-from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.state_changes import NO_PURPOSES, StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (
     Choose,
@@ -23,16 +23,24 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.round.planning.approvals import READY, RECEIVING, Approval
+from roost.protocol.round.planning.consents import (
+    assess_consent,
+    list_training_needs,
+    settle_unaskable,
+)
 from roost.protocol.round.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.guest_upgrades import RETIRED_READER
 from roost.protocol.task.labels import merge_labels
+from roost.protocol.task.owner_policy import ANY_PROGRAM
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
-from roost.protocol.task.runtimes import SUMS, can_run_image
+from roost.protocol.task.runtimes import PROGRAM_SCHEME, SUMS, can_run_image
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.purposes import PurposeCatalog
 
 POWER: Final[Kind[PowerState]] = Kind("power")
 """The power state of each device that is not on mains power."""
@@ -57,6 +65,7 @@ class FleetSnapshot:
         connected_at: When the coordinator last connected to the broker, or 0 if it has not.
         removed: The devices that an operator removed.
         operator_labels: The labels that an operator gave each device.
+        purposes: The purposes of the built-in guests.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -69,6 +78,7 @@ class FleetSnapshot:
     connected_at: float = 0.0
     removed: frozenset[str] = frozenset()
     operator_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    purposes: PurposeCatalog = NO_PURPOSES
 
     @classmethod
     def of(cls, changes: StateChanges) -> "FleetSnapshot":
@@ -85,6 +95,7 @@ class FleetSnapshot:
             connection.connected_at if connection else 0.0,
             frozenset(list_removed(changes)),
             changes.all(kinds.OPERATOR_LABELS),
+            changes.purposes,
         )
 
     def is_unwritable(self, name: str, at: float) -> bool:
@@ -225,12 +236,23 @@ def _unable_reason(request: ExperimentStart, fleet: FleetSnapshot, proplet_id: s
         return absence
     if fleet.power.get(proplet_id, MAINS).disk_full:
         return "disk full"
+    if (consent := assess_device_consent(request, fleet, proplet_id)) != READY:
+        return "asking its owner for consent" if consent == RECEIVING else consent.text
     capabilities = fleet.proplets[proplet_id].capabilities
     needs = ModelNeeds.of(request, fleet.latest_version(request.model_uri), fleet.task_limits)
     problem = find_model_fit_problem(request, needs, capabilities, None)
     return next(
         unmet_requirements(request, capabilities), problem and f"{problem.reason} ({problem.fix})"
     )
+
+
+def assess_device_consent(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> Approval:
+    """Return a device's progress with the consent that an experiment needs from its owner."""
+    info = fleet.proplets.get(name)
+    if info is None or (terms := info.capabilities.owner_terms) is None:
+        return READY
+    needs = list_training_needs(request, name, fleet.purposes)
+    return settle_unaskable(assess_consent(terms, needs))
 
 
 def find_model_fit_problem(
@@ -277,6 +299,8 @@ def unmet_requirements(
         yield f"requires {required.title}"
     # An image whose digest is unknown may be allowed.
     readers = {image_reader_id(image) for image in request.task_wasm_image.split(" ")}
+    if PROGRAM_SCHEME in request.task_wasm_image:
+        readers.add(ANY_PROGRAM)
     allowed = capabilities.readers.get(dataset)
     if allowed is not None and None not in readers and not allowed.keys() & {ANY_READER, *readers}:
         # Peer: 0.6.0, whose terms cover only the digests that they name.

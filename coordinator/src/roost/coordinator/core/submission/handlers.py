@@ -22,6 +22,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import (
     conclusion,
+    consent_requests,
     event_handlers,
     next_round,
     phases,
@@ -31,6 +32,7 @@ from roost.coordinator.core.experiment import (
 from roost.coordinator.core.experiment.published_state import find_model_conflict, state_message
 from roost.coordinator.core.experiment.start_requests import ExperimentChange
 from roost.coordinator.core.experiment.state import Experiment, Preparing
+from roost.coordinator.core.planning.device_consents import lacks_consent
 from roost.coordinator.core.planning.device_readiness import (
     FleetSnapshot,
     check_participant_readiness,
@@ -40,6 +42,7 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.submission import (
     approvals,
     base_model,
+    consents,
     model_creation,
     noise_calibration,
 )
@@ -58,11 +61,12 @@ from roost.protocol.round.preparation import (
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.timeouts import default_timeout_fields, round_timeout_s
 from roost.protocol.round.topics import INITIAL_MODEL_CREATOR, quantized_topic, unquantized_topic
+from roost.protocol.task.request import MAX_DEADLINE_S
 from roost.protocol.task.topics import CANCEL
 
 TIMER: Final[Kind[float]] = Kind("submissions")
 """The timer of the next check, and the kind of volatile state that holds its time."""
-VOLATILE: Final = (TIMER, TASK, FETCHING)
+VOLATILE: Final = (TIMER, TASK, FETCHING, consent_requests.ASKED)
 MAX_TASKS: Final = 10_000
 _BATCH_S: Final = 0.1
 _BRIEF_INTERVAL_S: Final = 0.5
@@ -77,6 +81,9 @@ def on_connected(changes: StateChanges, at: float) -> None:
 
 def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> None:
     """Accept an experiment, and begin its preparation if it needs one."""
+    is_complete = event.preparation is None and event.request.epsilon is None
+    if is_complete and lacks_consent(event.request, FleetSnapshot.of(changes)):
+        event = replace(event, preparation=Preparation(consent_timeout_s=MAX_DEADLINE_S))
     event_handlers.on_start_requested(changes, timeouts.with_default_timeout(changes, event))
     if event.preparation is not None:
         check(changes, event.at)
@@ -89,10 +96,17 @@ def resume(changes: StateChanges, resumed: Experiment, at: float) -> None:
     """
     experiment = replace(resumed, is_resuming=True)
     earlier = changes.require(kinds.EXPERIMENT, resumed.experiment_id).request
-    plan = plan_steps(PlanRequest.of(Occasion.RESUME, dict(resumed.request), earlier=earlier))
+    request = resumed.request
+    # With `at_least`, each round waits for its devices anyway.
+    must_ask = request.at_least is None and lacks_consent(request, FleetSnapshot.of(changes))
+    plan = plan_steps(
+        PlanRequest.of(
+            Occasion.RESUME, dict(request), earlier=earlier, consent="first" if must_ask else None
+        )
+    )
     change: ExperimentChange
     if plan.steps:
-        waiting = Waiting(reason=WaitReason.ROW_COUNT.value)
+        waiting = Waiting(reason=(WaitReason.DEVICES if must_ask else WaitReason.ROW_COUNT).value)
         phase = Preparing(Submission(Preparation(), waiting, steps=plan.steps))
         change = phases.enter(next_round.continue_from_rollback(experiment), phase), ()
         _schedule(changes, at)
@@ -225,7 +239,8 @@ def _prepare(context: SubmissionContext) -> bool:
             return False
     if not all(_STEPS[step](context) for step in steps):
         return False
-    _complete_request(context)
+    if not context.experiment.is_resuming:
+        _complete_request(context)
     return True
 
 
@@ -238,6 +253,7 @@ def _count_rows(context: SubmissionContext) -> bool:
 
 _STEPS: Final[Mapping[Step, Callable[[SubmissionContext], bool]]] = {
     Step.AWAIT_APPROVALS: approvals.await_approvals,
+    Step.AWAIT_CONSENT: consents.await_consent,
     Step.CREATE_MODEL: base_model.create_missing_model,
     Step.COMPARE_MODEL: base_model.compare_model,
     Step.COUNT_ROWS: _count_rows,
@@ -260,7 +276,7 @@ def _list_devices(context: SubmissionContext) -> list[str]:
 def _complete_request(context: SubmissionContext) -> None:
     """Fill in the fields that depend on the model, and validate them before anything is spent."""
     base = base_model.select_base(context)
-    if context.preparation.project is not None:
+    if context.preparation.project or context.preparation.consent_timeout_s is not None:
         approvals.restrict_participants(context)
     request, defaults = context.request, context.preparation.defaults
     is_quantized = unquantized_topic(request.model_uri) != request.model_uri

@@ -86,7 +86,14 @@ class Submission:
         if project is not None:
             name = format_project(project.name, project.digest)
             waiting = Waiting(reason=WaitReason.DEVICES.value, needed=project.needed, project=name)
+        needs_consent = preparation.consent_timeout_s is not None
+        if needs_consent and project is None:
+            waiting = Waiting(reason=WaitReason.DEVICES.value)
         facts = PlanRequest.of(
-            Occasion.START, dict(request), base=preparation.base, has_project=project is not None
+            Occasion.START,
+            dict(request),
+            base=preparation.base,
+            has_project=project is not None,
+            consent="first" if needs_consent else None,
         )
         return cls(preparation, waiting, steps=plan_steps(facts).steps)

@@ -54,6 +54,7 @@ from roost.client.mqtt.repetition import Repetition
 from roost.client.mqtt.retained_marker import Inbox, RetainedMarker
 from roost.client.mqtt.server_releases import check_server_releases
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
+from roost.protocol.task.request import MAX_DEADLINE_S
 from roost.protocol.task.topics import LAUNCH_REPLY, PRESENCE
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest, chunk_size, inline_limit
@@ -129,6 +130,8 @@ class BrokerConnection:
         reader: The name under which blobs are requested.
         requester: The identity under which requests are sent, or None to send them anonymously.
         releases: The series of Roost that the server supports, which decide the devices to use.
+        approval_timeout_s: How long a request waits for device owners to consent.
+        awaits_owners: Whether a call may block for that long. Otherwise it asks them, and fails.
     """
 
     blobs = BlobFolder()
@@ -137,6 +140,8 @@ class BrokerConnection:
     requester: Requester | None = None
     reader = OPERATOR
     releases: tuple[str, ...] = SUPPORTED_RELEASES
+    approval_timeout_s: float = MAX_DEADLINE_S
+    awaits_owners = True
     _states_release = False
     _max_offline_s = math.inf
     _repetition: Repetition | None = None

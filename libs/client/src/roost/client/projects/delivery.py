@@ -2,7 +2,8 @@
 
 import base64
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
@@ -17,7 +18,7 @@ from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
 from roost.client.step_errors import raise_client_errors
-from roost.protocol.round.planning.approvals import PENDING
+from roost.protocol.round.planning.approvals import PENDING, Approval, ApprovalQuorum
 from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import BUNDLE_FILE
@@ -126,25 +127,56 @@ def _await_approvals(
     tasks: Mapping[str, str],
     note: Notify,
 ) -> None:
-    sent_at = short_at = time.monotonic()  # the last time at which too few devices were ready
-    shown, has_hint, timeout_s = "", False, project.approval_timeout_s
-    while True:
-        until = time.monotonic() + _BATCH_S
-        while (now := time.monotonic()) < until and (received := wire.next(until - now)):
-            _record(received, progress, tasks)
-        states, line = progress.states, f"project {project}: {progress.describe()}"
-        short_at = short_at if progress.quorum.is_met(states) else now
-        with raise_client_errors():
-            is_over = progress.quorum.is_wait_over(
-                states, line, waited_s=now - sent_at, met_s=now - short_at, timeout_s=timeout_s
-            )
-        if line != shown:
-            note(shown := line)
+    def check() -> tuple[Mapping[str, Approval], str]:
+        return progress.states, f"project {project}: {progress.describe()}"
+
+    record, has_hint = partial(_record, progress=progress, tasks=tasks), False
+    for line, states in await_quorum(
+        wire, progress.quorum, record, check, lambda _: project.approval_timeout_s
+    ):
+        note(line)
         if PENDING in states.values() and not has_hint:
             note(REVIEW_HINT)
             has_hint = True
-        if is_over:
-            return
+
+
+def await_quorum(
+    wire: BrokerConnection,
+    quorum: ApprovalQuorum,
+    record: Callable[[ReceivedMessage], None],
+    check: Callable[[], tuple[Mapping[str, Approval], str]],
+    timeout_of: Callable[[Mapping[str, Approval]], float],
+) -> Iterator[tuple[str, Mapping[str, Approval]]]:
+    """Yield each new summary with its states, until enough owners have approved.
+
+    Args:
+        wire: The connection, which has subscribed to the presences and the tasks' states.
+        quorum: The devices that must be ready.
+        record: Receives each message.
+        check: Returns the progress of each device, and its summary.
+        timeout_of: Returns the seconds after which the wait expires in those states.
+
+    Raises:
+        RoostError: If too few devices can become ready, or the wait expires.
+    """
+    sent_at = short_at = time.monotonic()  # the last time at which too few devices were ready
+    shown, is_over = "", False
+    while not is_over:
+        until = time.monotonic() + _BATCH_S
+        while (now := time.monotonic()) < until and (received := wire.next(until - now)):
+            record(received)
+        states, line = check()
+        short_at = short_at if quorum.is_met(states) else now
+        with raise_client_errors():
+            is_over = quorum.is_wait_over(
+                states,
+                line,
+                waited_s=now - sent_at,
+                met_s=now - short_at,
+                timeout_s=timeout_of(states),
+            )
+        if line != shown:
+            yield (shown := line), states
 
 
 def _record(

@@ -9,10 +9,12 @@ from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import CompletedRequest, complete_request
+from roost.client.requests.guest_checks import request_objective_metric
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.service_faults import Notify
+from roost.client_wasm.images import training_images
 from roost.protocol.round.feature_compatibility import Features
-from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.messages import ModelVersion, UpdateType
 from roost.protocol.round.topics import quantized_topic, unquantized_topic
 from roost.tables import Schema
 
@@ -106,6 +108,12 @@ class Draft:
     def preview_schema(self, schema: Schema) -> Schema:
         """Return a new model's schema after training, or raise `UsageError` if it cannot train."""
         return schema
+
+    def preview_reading(self) -> PartialRequest:
+        """Return the request with the guests, sums and metrics that decide its need for consent."""
+        image = self.request.task_wasm_image or " ".join(training_images())
+        request = request_objective_metric(self.request.replace(task_wasm_image=image))
+        return request.replace(update_type=UpdateType.SUM) if request.sum_of else request
 
     def use_version(self, topic: str) -> None:
         """Train exactly this version, in its quantized form if the user asked for that."""

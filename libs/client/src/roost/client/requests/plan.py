@@ -50,8 +50,8 @@ class ExperimentPlan(BaseModel):
     sum_of: int | None = Field(description="fewest devices in secure aggregation; null without it")
     epsilon: float | None = Field(description="privacy budget to calibrate the noise for, if any")
     approvals: dict[str, str] = Field(
-        description="each device's state with the project: unsent, or as in `waiting.devices`, or "
-        "ready; empty without a project"
+        description="each device's state with the project or the consent: unsent, or as in "
+        "`waiting.devices`, or ready; empty if no owner is involved"
     )
     steps: tuple[str, ...] = Field(description="steps that would precede round 1")
     notes: tuple[str, ...] = Field(description="notes and warnings about the request")

@@ -21,6 +21,13 @@ from roost.protocol.round.feature_compatibility import (
     request_features,
 )
 from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundStart
+from roost.protocol.round.planning.approvals import READY
+from roost.protocol.round.planning.consents import (
+    REFUSED_CODES,
+    UNASKABLE,
+    assess_consent,
+    list_training_needs,
+)
 from roost.protocol.round.planning.model_fit import FitProblem
 from roost.protocol.round.planning.quorum import dataset_name, has_quorum
 from roost.protocol.task.guest_upgrades import (
@@ -211,7 +218,12 @@ def _policy_obstacle(
     """Return why the owner's policy for the request's data would refuse it, or None."""
     mount = dataset_name(request)
     size, budget = device.min_sum_size(mount, image), device.budgets.get(mount)
-    if device.may_read(mount, image) is False:
+    consent = assess_consent(
+        device, list_training_needs(request, device.proplet_id, load_purposes())
+    )
+    if consent.code in REFUSED_CODES:
+        return _Obstacle(consent.text)
+    if consent in (READY, UNASKABLE) and device.may_read(mount, image) is False:
         # Peer: 0.6.0, whose terms cover only the digests that they name.
         if is_training_guest(image) and names_retired_guest(device, mount, load_purposes()):
             return _Obstacle(

@@ -23,8 +23,10 @@ def approval_hint(before: ExperimentState | None, state: ExperimentState) -> str
     """Explain what to do when an experiment begins to wait for owners; otherwise return None."""
     if not _awaits_owner(state) or (before is not None and _awaits_owner(before)):
         return None
+    # For consent, the message names each owner's command.
+    review = f"{REVIEW_HINT} " if state.waiting and state.waiting.project else ""
     return (
-        f"{REVIEW_HINT} The server starts the experiment then, even if you disconnect; "
+        f"{review}The server starts the experiment then, even if you disconnect; "
         f"`roost experiment stop {state.experiment_id}` withdraws it."
     )
 
@@ -47,12 +49,12 @@ def has_wait_news(before: ExperimentState | None, state: ExperimentState) -> boo
 def _wait_facts(state: ExperimentState) -> set[str | None]:
     """Return the parts of a wait that are each reported once."""
     waiting = state.waiting
-    if waiting is None or not waiting.project or waiting.reason not in _DELIVERY_STEPS:
+    if waiting is None or not waiting.needed or waiting.reason not in _DELIVERY_STEPS:
         return {state.message}
     facts: set[str | None] = {
         f"{name} {code}" for name, code in waiting.devices.items() if code not in _ROUTINE_CODES
     }
-    # Once all devices have the project, one line can name every owner who must approve it.
+    # Once all devices have the request, one line can name every owner who must approve it.
     if waiting.devices and RECEIVING.code not in waiting.devices.values():
         facts.add(waiting.reason)
     return facts
@@ -65,7 +67,7 @@ def await_first_round(
     states = (change for change in changes if isinstance(change, ExperimentState))
     before = None
     while state.waiting is not None:
-        if state.waiting.project and has_wait_news(before, state):
+        if state.waiting.needed and has_wait_news(before, state):
             show(f"{state.experiment_id} {state.message}")
         if hint := approval_hint(before, state):
             show(hint)

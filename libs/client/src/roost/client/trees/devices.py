@@ -5,15 +5,13 @@ from collections.abc import Collection, Sequence
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM
-from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
+from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
-from roost.client.requests.defaults import default_image
 from roost.client.requests.draft import QueryContext
-from roost.client.requests.guest_compatibility import recent_guest_images, statistics_images
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.tabular.device_queries import find_devices_without_mount
 from roost.client.tabular.left_out import report_left_out
-from roost.client_wasm import stats_guest_digest
+from roost.client_wasm.images import statistics_images, training_images
 from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
@@ -21,18 +19,15 @@ from roost.protocol.task.topics import PRESENCE
 from roost.wire.name_lists import abbreviate_names
 
 
-def histogram_image() -> str:
-    """Return the image reference of the guest that computes histograms."""
-    return image_reference(stats_guest_digest())
-
-
-# Stored: 0.5.0, for the fallbacks.
 def list_fit_guests(wire: BrokerConnection, dataset: str) -> dict[str, str]:
-    """Return a fit's image fields, with earlier guests as fallbacks if an owner has set terms."""
-    if not any(dataset in p.guarded for p in list_retained(wire, PRESENCE, Presence)):
-        return {"task_wasm_image": default_image(), "histogram_image": histogram_image()}
-    training = " ".join(recent_guest_images())
-    return {"task_wasm_image": training, "histogram_image": statistics_images()}
+    """Return a fit's image fields, with the previous guests if an owner's terms may name them."""
+    # Peer: 0.6.0
+    has_terms = any(p.has_own_terms(dataset) for p in list_retained(wire, PRESENCE, Presence))
+    count = None if has_terms else 1
+    return {
+        "task_wasm_image": " ".join(training_images()[:count]),
+        "histogram_image": " ".join(statistics_images()[:count]),
+    }
 
 
 def select_capable_devices(

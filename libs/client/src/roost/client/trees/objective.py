@@ -1,22 +1,16 @@
 """Checking a fit's objective, exposure and monotone constraints before any device is asked."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from roost.boosting.constraints import inherit_constraints, read_directions
 from roost.boosting.errors import BoostingError
 from roost.boosting.objective import apply_objective, settle_objective
 from roost.boosting.settings import BoostingSettings
-from roost.client.errors import RoostError, UsageError
-from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.requests.defaults import default_image
-from roost.client.trees.devices import histogram_image
+from roost.client.errors import UsageError
 from roost.protocol.round.model_types.trees import fit_hyperparams
-from roost.protocol.task.presence import Presence
-from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, schema_from_json
 from roost.tables.decision_rule import DecisionRule
-from roost.wire.name_lists import abbreviate_names
 
 
 def read_settings(hyperparams: Mapping[str, Any]) -> BoostingSettings:
@@ -70,28 +64,6 @@ def preview_settings(
         return read_settings(inherit_constraints(hyperparams, last_fit, base))
     except BoostingError as error:
         raise UsageError(str(error)) from None
-
-
-# Stored: 0.5.0
-def check_guests_support_rates(
-    wire: BrokerConnection, dataset: str, devices: Sequence[str]
-) -> None:
-    """Raise `RoostError` if an owner allows only guests that lack the Poisson and Tweedie loss."""
-    outdated = sorted(
-        presence.proplet_id
-        for presence in list_retained(wire, PRESENCE, Presence)
-        if presence.proplet_id in devices
-        and any(
-            presence.may_read(dataset, i) is False for i in (histogram_image(), default_image())
-        )
-    )
-    if outdated:
-        raise RoostError(
-            f"only the guests of an earlier release may read {dataset!r} on "
-            f"{abbreviate_names(outdated)}, and they have no Poisson or Tweedie loss. Choose other "
-            "devices with --on, or the owner can upgrade Roost there and run "
-            f"`roost data allow --dataset {dataset} --trees`"
-        )
 
 
 def describe_objective(

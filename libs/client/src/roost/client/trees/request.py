@@ -36,19 +36,18 @@ from roost.client.tabular.dictionary_check import check_model_columns
 from roost.client.trees.devices import (
     check_owner_terms,
     choose_sum_size,
-    histogram_image,
     list_fit_guests,
     select_capable_devices,
     setup_protection,
 )
 from roost.client.trees.objective import (
-    check_guests_support_rates,
     check_objective,
     describe_objective,
     preview_objective,
     preview_settings,
     read_settings,
 )
+from roost.client_wasm.images import statistics_images
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateType
 from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
@@ -142,23 +141,32 @@ class FitDraft(Draft):
         rule = self.request.replace(k_of_n=None)
         return CompletedRequest(restore_device_selector(filled, rule, filled.task_wasm_image))
 
+    def preview_reading(self) -> PartialRequest:
+        """Add the guest that computes the histograms, and the size of their sums."""
+        size = self._choose_sum_size()
+        is_masked = size >= MIN_SUM_DEVICES
+        return (
+            super()
+            .preview_reading()
+            .replace(
+                histogram_image=" ".join(statistics_images()),
+                update_type=UpdateType.SUM if is_masked else None,
+                sum_of=size if is_masked else None,
+            )
+        )
+
     def preview_schema(self, schema: Schema) -> Schema:
         """Return the schema with the fit's objective; see `check_objective`."""
         return check_objective(read_settings(self.request.hyperparams), schema)
 
     def settle_objective(self) -> None:
-        """Make an existing model's objective and exposure the defaults, and check the result.
-
-        The coordinator applies the same rule, but the choice of guests depends on the result.
-        """
+        """Make an existing model's objective and exposure the defaults, and check the result."""
         context, hyperparams = self.context, self.request.hyperparams
         if (last_fit := self._find_last_fit()) is not None:
             schema = _require_schema(context, last_fit)
             hyperparams = preview_objective(hyperparams, schema, is_trained=last_fit.version > 0)
             check_objective(read_settings(hyperparams), schema)
             self.update(hyperparams=hyperparams)
-        if read_settings(hyperparams).variance_power is not None:
-            check_guests_support_rates(context.wire, str(self.dataset), self.participants or ())
 
     def _find_last_fit(self) -> ModelVersion | None:
         """Return the version whose settings the fit inherits; None for a new model."""
@@ -255,9 +263,6 @@ def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:
 
 def _fill_defaults(context: QueryContext, request: PartialRequest, sum_size: int) -> PartialRequest:
     filled = request.replace(**list_fit_guests(context.wire, request.hyperparams["dataset"]))
-    # Stored: 0.5.0
-    if read_settings(filled.hyperparams).variance_power is not None:  # No earlier guest has it.
-        filled = filled.replace(task_wasm_image=default_image(), histogram_image=histogram_image())
     if sum_size >= MIN_SUM_DEVICES:
         filled = filled.replace(update_type=UpdateType.SUM, sum_of=sum_size)
     elif filled.update_type:

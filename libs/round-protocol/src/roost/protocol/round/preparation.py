@@ -39,6 +39,12 @@ class Preparation(MessagePart):
     """The parts of an experiment's request that the coordinator completes before round 1."""
 
     project: ProjectDelivery | None = None
+    consent_timeout_s: float | None = Field(
+        default=None,
+        ge=0,
+        description="seconds to wait for the consent that owners have yet to give; absent if the "
+        "request is not known to lack any",
+    )
     base: BaseRule = Field(
         default="exact",
         description="exact: start from model_uri; latest: from its model's newest version, or with "
@@ -77,8 +83,8 @@ class Waiting(MessagePart):
     devices: dict[str, str] = Field(
         default_factory=dict,
         description="the first 100 devices that are not ready: pending (the owner's approval), "
-        "receiving, installing, offline, rejected, failed (the installation), undelivered, "
-        "blocked, unsupported, or working (on the model or the row count)",
+        "receiving, installing, offline, rejected, withdrawn, failed (the installation), "
+        "undelivered, blocked, unsupported, or working (on the model or the row count)",
     )
     ready: Count = Field(default=0, description="number of participants that are ready")
     needed: Count = Field(default=0, description="number of participants that must be ready")

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from roost.protocol.round.consent_requests import ConsentStart
 from roost.protocol.round.fit_sums import FitSumStart
 from roost.protocol.round.messages import (
     MODEL_NAME_PATTERN,
@@ -63,6 +64,13 @@ FORWARDED_UPDATE: Final = Topic(
     (MANAGER,),
     (COORDINATOR,),
     about="An update or total, forwarded unchanged, with `source-topic` as a user property.",
+)
+CONSENT_START: Final = Topic(
+    "fl/consents/start",
+    ConsentStart,
+    (COORDINATOR,),
+    (MANAGER,),
+    about="Ask the owners of devices for the consent that an experiment lacks.",
 )
 FIT_START: Final = Topic(
     "fl/fits/start",

@@ -106,9 +106,6 @@ def parse_column(study: Study, text: str) -> Factor:
 
 def open_factors(study: Study, factors: Sequence[Factor], *, everything: bool = False) -> list[str]:
     """Open a study for the columns that factors read or derive, and return those of the table."""
-    for factor in factors:
-        if factor.derived is not None:
-            study.require_current_guest(factor.label)
     study.open([name for factor in factors for name in factor.columns], everything=everything)
     names = list(study.columns)
     for factor in factors:

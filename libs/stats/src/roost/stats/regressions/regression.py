@@ -127,7 +127,6 @@ def _open_outcome(
     if formula.failures is not None:
         if family != BINOMIAL:
             raise UsageError("cbind(successes, failures) needs --family binomial")
-        study.require_current_guest("cbind()")
         successes, failures = (factor.as_column() for factor in formula.outcomes)
         formula = open_formula(study, text, successes, failures, variance.weights)
         return formula, numeric_term(study, successes), numeric_term(study, failures)

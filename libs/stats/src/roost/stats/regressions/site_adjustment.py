@@ -49,7 +49,6 @@ def check(study: Study, formula: Formula, text: str) -> None:
 
     Raises:
         UsageError: If the options or the formula conflict with the adjustment.
-        AnalysisRefusedError: If an owner allows only an earlier guest.
     """
     if study.options.per_device:
         raise UsageError(f"--per-device already fits each device separately; remove {_OPTION}")
@@ -57,7 +56,6 @@ def check(study: Study, formula: Formula, text: str) -> None:
         raise UsageError(
             f"{_OPTION} gives each device an intercept; remove `0 +` or `- 1` from {text!r}"
         )
-    study.require_current_guest(_OPTION, is_new=True)
 
 
 def restart(group: GroupFit, slopes: Sequence[Term], *, is_linear: bool) -> None:

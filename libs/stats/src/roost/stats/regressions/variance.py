@@ -39,9 +39,6 @@ class Variance:
             )
         if kind != MODEL:
             regularization.reject_with_penalty(f"--standard-errors {kind}")
-            study.require_current_guest(f"--standard-errors {kind}")
-        if weights is not None:
-            study.require_current_guest("--weights")
         return cls(study, None if weights is None else parse_column(study, weights), kind)
 
     @property

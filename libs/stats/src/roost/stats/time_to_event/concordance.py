@@ -20,17 +20,15 @@ _MIN_DEVICES: Final = 2
 _FEW_EVENTS: Final = 100
 
 
-def holdout_keys(study: Study, holdout: float | None) -> dict[str, float]:
+def holdout_keys(holdout: float | None) -> dict[str, float]:
     """Return the keys that exclude the held-out people from a fit's queries; empty for None.
 
     Raises:
         UsageError: If the share is out of range.
-        AnalysisRefusedError: If an owner allows only an earlier guest.
     """
     if holdout is None:
         return {}
     check_range("holdout", holdout, *_HOLDOUT_RANGE)
-    study.require_guest_after_0_5("--holdout")
     return {"holdout": holdout}
 
 

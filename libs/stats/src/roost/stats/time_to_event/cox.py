@@ -70,12 +70,11 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     `on_model`, unless it is None, receives the fit as a table model of relative risks.
     """
     check_duration("step", step)
-    split = holdout_keys(study, holdout)
+    split = holdout_keys(holdout)
     if on_model:
         check_single_fit(study)
     if test_hazards:
         regularization.reject_with_penalty("--test-hazards")
-        study.require_current_guest("--test-hazards")
     variance = Variance.parse(study, weights, standard_errors, regularization)
     times, factor = _parse_outcome(study, text, time, event_text, step)
     formula = open_formula(study, text, *times.values(), factor, variance.weights)
@@ -213,8 +212,6 @@ def _parse_outcome(
 ) -> tuple[dict[str, Factor], Factor]:
     """Return `time` and any `entry` by their keys in the query, and the event."""
     formula = parse_formula(text)
-    if formula.strata:
-        study.require_current_guest("strata()")
     if not formula.outcomes and time is not None and event is not None:
         return {"time": parse_column(study, time)}, parse_event(event)
     if not formula.survival or time is not None or event is not None:
@@ -225,7 +222,6 @@ def _parse_outcome(
     *entry, end, status = formula.survival
     if not entry:
         return {"time": end.as_column()}, status
-    study.require_current_guest("delayed entry")
     if step is not None:
         raise UsageError("delayed entry needs exact times; leave out --step")
     return {"time": end.as_column(), "entry": entry[0].as_column()}, status

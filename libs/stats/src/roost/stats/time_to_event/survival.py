@@ -9,7 +9,6 @@ from roost.client.errors import RoostError, UsageError
 from roost.stats.bins import Bins, round_step
 from roost.stats.errors import AnalysisRefusedError
 from roost.stats.moments import Moments, block_moments, pooled_moments, sum_moments
-from roost.stats.policies import list_devices
 from roost.stats.regressions.design import Term, binary_term, open_factors, parse_column
 from roost.stats.regressions.formulas import parse_event
 from roost.stats.results import Result, Row
@@ -80,7 +79,7 @@ def km(
     study.required += filter(None, [study.options.by])
     end, longest = (until, until) if until else _time_range(study, time)
     tables, combined = None, None
-    if study.options.min_count > 1 and not study.policies.outdated:
+    if study.options.min_count > 1:
         count = max(_DEFAULT_BINS, min(_FINE_BINS, _MAX_BINS // study.block_count))
         bins = _choose_bins(end, step or round_step(end / count), until, longest)
         with suppress(AnalysisRefusedError):  # An owner's min_cell may still allow coarser cells.
@@ -130,14 +129,7 @@ def _test_groups(
             "curve. Leave out that group with --where, or lower --min-count."
         )
         return []
-    if not (outdated := study.policies.outdated):
-        return stratified_tests(study, time, event.to_query(), until)
-    study.note(
-        f"Only an earlier statistics guest is allowed on {list_devices(outdated)}, so the curves "
-        "are coarser, and a log-rank test is neither exact nor stratified. After upgrading, an "
-        f"owner can run `roost stats allow --dataset {study.policies.mount}`."
-    )
-    return None
+    return stratified_tests(study, time, event.to_query(), until)
 
 
 def _add_tests(

@@ -9,6 +9,7 @@ from roost.chassis.effects import ClearTimer, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.events import PropletPresenceCleared
+from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import attempts, lingering, supervision
 from roost.coordinator.core.round.fit.effects import (
@@ -34,10 +35,9 @@ from roost.coordinator.core.round.task_tracking import (
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import RoundStatus
-from roost.protocol.round.model_types.tree_terms import describe_missing_consent
 from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
-from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.topics import model_name, unquantized_topic
+from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
@@ -46,7 +46,6 @@ from roost.wire.notes import INFO, WARNING
 from roost.wire.quantities import format_count
 
 MAX_RESTARTS: Final = 3
-_MISSING_CONSENT: Final = ("may not publish to fl/fits/", "may not be read by the program")
 _REFUSALS: Final = frozenset(
     {
         FailureReason.DATA_REFUSED,
@@ -215,7 +214,7 @@ def _task_changed(context: RoundContext, event: SumTaskChanged) -> None:
         attempts.update_run(context, has_summed=has_summed)
     if task.reason in _REFUSALS and task.status is TaskStatus.FAILED:
         record_failure(context, name, task.failure_text)
-        attempts.update_run(context, failure=_describe_refusal(context, name, task.failure_text))
+        attempts.update_run(context, failure=_describe_refusal(name, task))
     elif task.status.final and task.status is not TaskStatus.SUCCEEDED:
         is_exit = task.reason == FailureReason.EXIT_CODE
         attempts.retry(context, f"{name}: {task.failure_text}", may_be_cache_miss=is_exit)
@@ -230,12 +229,11 @@ def _device_removed(context: RoundContext, event: PropletPresenceCleared) -> Non
         attempts.update_run(context, failure=f"{event.proplet_id} was removed")
 
 
-def _describe_refusal(context: RoundContext, device: str, failure_text: str) -> str:
-    """Explain a refusal. Only an owner's consent to trees allows a fit's guest and topics."""
-    if not any(phrase in failure_text for phrase in _MISSING_CONSENT):
-        return f"{device} refused: {failure_text}"
-    dataset = dataset_name(attempts.request_of(context))
-    return f"{device} cannot fit trees: {describe_missing_consent(dataset)}"
+def _describe_refusal(device: str, task: TaskInfo) -> str:
+    """Explain a refusal. A device that lacks consent names the cause and its owner's command."""
+    if task.message_code in (MessageCode.NEEDS_CONSENT, MessageCode.CONSENT_WITHDRAWN):
+        return f"{device} cannot fit trees: {task.detail}"
+    return f"{device} refused: {task.failure_text}"
 
 
 def _sum_failed(context: RoundContext, event: SumFailed) -> None:

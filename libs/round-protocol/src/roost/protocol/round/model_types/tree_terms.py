@@ -6,6 +6,7 @@ Devices enforce their terms themselves. These checks only fail early, and explai
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
+from roost.protocol.round.planning.consents import TREES, takes_consent_requests
 from roost.protocol.task.owner_policy import MountPolicy, partner_name
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
@@ -20,11 +21,14 @@ def only_allows_trees(settings: Mapping[str, Any] | None) -> bool:
 
 
 def extract_owner_terms(presence: Presence) -> Presence:
-    """Return a presence with only the fields that `find_tree_refusal` reads."""
+    """Return a presence with only the fields that describe its owner's terms and decisions."""
     return Presence(
         proplet_id=presence.proplet_id, status=presence.status, boot_id=presence.boot_id,
         runtimes=presence.runtimes, guarded=presence.guarded, readers=presence.readers,
         policies=presence.policies, sums_of=presence.sums_of, budgets=presence.budgets,
+        mounts=presence.mounts, programs=presence.programs, purposes=presence.purposes,
+        default_terms=presence.default_terms, default_policies=presence.default_policies,
+        trusts_site=presence.trusts_site, consents=presence.consents,
     )  # fmt: skip
 
 
@@ -39,6 +43,8 @@ def find_tree_refusal(
     columns: Collection[str] = (),
 ) -> str | None:
     """Return why a device would refuse to fit trees, with the fix; None if no reason is known.
+
+    What the owner can be asked to approve is no reason; see `planning.consents`.
 
     Args:
         presence: The device's presence.
@@ -55,8 +61,9 @@ def find_tree_refusal(
         *_consent_objections(presence, dataset, statistics_image, training_image),
         *_setting_objections(presence.policies_for(dataset, statistics_image), dataset, columns),
     ]
-    for image in (statistics_image, training_image):
-        reasons += _sum_objections(presence, dataset, image, devices, sum_of)
+    if not presence.has_default_terms(dataset):  # An approval replaces the default conditions.
+        for image in (statistics_image, training_image):
+            reasons += _sum_objections(presence, dataset, image, devices, sum_of)
     return f"{presence.proplet_id} cannot fit trees: {reasons[0]}" if reasons else None
 
 
@@ -75,6 +82,8 @@ def _consent_objections(
         yield "it is a phone, or announces no secure sums of type int32; leave it out with --on"
     if dataset in presence.budgets:
         yield f"{dataset!r} has a privacy budget, and histograms have no noise; train an MLP"
+    if takes_consent_requests(presence) and presence.allows_purpose(dataset, TREES) is not None:
+        return
     policies = presence.policies_for(dataset, statistics_image)
     is_named = any(TREES_ANALYSIS in (_names(p.settings or {}, "analyses") or ()) for p in policies)
     is_too_large_to_publish = (presence.policies or {}).get(dataset) == ()

@@ -1,4 +1,4 @@
-"""The rules for a project's approvals, for clients and the coordinator (EXP-061)."""
+"""The rules for owners' approvals, for clients and the coordinator (EXP-061)."""
 
 from collections.abc import Collection, Container, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol
@@ -20,7 +20,7 @@ _MAX_STATES_SHOWN: Final = 8
 
 
 class Approval(NamedTuple):
-    """A device's progress with a project: its code, as in `Waiting.devices`, and an explanation."""
+    """A device's progress: its code, as in `Waiting.devices`, and an explanation."""
 
     code: str
     text: str
@@ -30,6 +30,8 @@ READY: Final = Approval("ready", "ready")
 OFFLINE: Final = Approval("offline", "offline")
 RECEIVING: Final = Approval("receiving", "receiving")
 PENDING: Final = Approval("pending", "awaiting the owner's approval")
+REJECTED: Final = Approval("rejected", "rejected by the owner")
+WITHDRAWN: Final = Approval("withdrawn", "the owner withdrew the approval")
 UNSUPPORTED: Final = Approval(
     "unsupported",
     "cannot receive projects (a phone, or an older Roost: upgrade it with `roost device update`)",
@@ -71,13 +73,13 @@ def assess_approval(
         ProjectState.READY: READY if digest in device.programs else blocked,
         ProjectState.INSTALLING: Approval("installing", "installing"),
         ProjectState.FAILED: Approval("failed", f"installation failed: {status.message}"),
-        ProjectState.REJECTED: Approval("rejected", "rejected by the owner"),
+        ProjectState.REJECTED: WITHDRAWN if status.withdrawn else REJECTED,
     }
     return states.get(status.state, PENDING)
 
 
 class ApprovalQuorum(NamedTuple):
-    """The devices that must be ready before a project's first round.
+    """The devices that must be ready before a request starts.
 
     Attributes:
         trainers: The devices that count towards `needed`.
@@ -114,12 +116,12 @@ class ApprovalQuorum(NamedTuple):
         timeout_s: float,
         awaits_fixes: bool = False,
     ) -> bool:
-        """Return whether the project can start with the devices that are ready.
+        """Return whether the request can start with the devices that are ready.
 
         Args:
             states: The progress of each device.
-            summary: The project and that progress, for errors.
-            waited_s: The time since the project was sent.
+            summary: What is awaited and that progress, for errors.
+            waited_s: The time since the owners were asked.
             met_s: For how long enough devices have been ready, if they are.
             timeout_s: How long to wait for enough devices.
             awaits_fixes: Whether a device with a fault may still become ready.
@@ -133,8 +135,8 @@ class ApprovalQuorum(NamedTuple):
             return met_s >= SETTLE_S or all(s.code not in ACTIVE_CODES for s in states.values())
         if waited_s > timeout_s:
             raise PreparationTimeoutError(
-                f"timed out after {timeout_s:g} s: {summary}. The devices retain the project and "
-                "its approvals; repeat the request, with a longer --approval-timeout if needed"
+                f"timed out after {timeout_s:g} s: {summary}. The devices retain the request and "
+                "its approvals; repeat it, with a longer --approval-timeout if needed"
             )
         return False
 

@@ -7,7 +7,7 @@ dry run prints it.
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Final, NamedTuple, Protocol, Self
+from typing import Any, Final, Literal, NamedTuple, Protocol, Self
 
 from roost.protocol.round.initial_model import find_program
 from roost.protocol.round.messages import ExperimentStart
@@ -26,7 +26,7 @@ from roost.wire.notes import INFO
 
 
 class Step(StrEnum):
-    """A step that prepares training. A start runs its steps in the order listed."""
+    """A step that prepares training. `plan_steps` puts the steps in order."""
 
     AWAIT_APPROVALS = "await_approvals"
     CREATE_MODEL = "create_model"
@@ -35,6 +35,7 @@ class Step(StrEnum):
     SURVEY_TABLES = "survey_tables"
     APPLY_DICTIONARY = "apply_dictionary"
     CHECK_TABLES = "check_tables"
+    AWAIT_CONSENT = "await_consent"
     COUNT_ROWS = "count_rows"
 
     def describe(self, architecture: str | None) -> str:
@@ -56,6 +57,7 @@ _DESCRIPTIONS: Final = {
     Step.APPLY_DICTIONARY: "read the devices' dictionary; for a new {gain}, publish and "
     "train an extended version",
     Step.CHECK_TABLES: "leave out the devices whose data does not fit the model",
+    Step.AWAIT_CONSENT: "ask the owners for consent, and wait until enough have given it",
     Step.COUNT_ROWS: "count the devices' rows with noise, within epsilon, and calibrate the noise",
 }
 
@@ -103,6 +105,8 @@ class PlanRequest:
         table: The traits of the base version; None unless it is a table model of the dataset.
         base: How the base version follows from the request; `new` if the model does not exist.
         has_project: Whether a project must be sent to the devices.
+        consent: Whether owners must be asked for consent before the other steps, or only after
+            the steps that their terms already allow; None if nobody must be asked.
         has_dataset: Whether the user named a dataset, from which a missing model can be built.
         has_dictionary: Whether the devices announce a data dictionary for that dataset.
         rescales: Whether the request takes the present rows' scales, if it may survey them.
@@ -118,6 +122,7 @@ class PlanRequest:
     table: TableTraits | None = None
     base: BaseRule = "exact"
     has_project: bool = False
+    consent: Literal["first", "last"] | None = None
     has_dataset: bool = False
     has_dictionary: bool = False
     rescales: bool = False
@@ -180,6 +185,8 @@ def _list_entries(request: PlanRequest) -> Iterator[Step | Notice]:
     is_start, is_script = request.occasion is Occasion.START, bool(find_program(request.image))
     if request.has_project:
         yield Step.AWAIT_APPROVALS
+    if request.consent == "first":
+        yield Step.AWAIT_CONSENT
     if request.base == "new":
         yield Step.BUILD_MODEL if request.has_dataset and not is_script else Step.CREATE_MODEL
     elif request.base == "fresh" and request.has_project:
@@ -193,6 +200,8 @@ def _list_entries(request: PlanRequest) -> Iterator[Step | Notice]:
         yield from _plan_extension(request, request.table)
         if is_start and request.selects_devices:
             yield Step.CHECK_TABLES
+    if request.consent == "last":
+        yield Step.AWAIT_CONSENT
     if request.needs_calibration and is_start:
         yield Step.COUNT_ROWS
 
