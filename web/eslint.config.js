@@ -28,7 +28,7 @@ export default [
       "prefer-const": "error",
     },
   },
-  { files: ["**/*.test.js", "**/*.config.js", "licenses.js", "*/tools/**"], languageOptions: { globals: { ...globals.node } } },
+  { files: ["**/*.test.js", "**/*.config.js", "licenses.js", "*/tools/**", "*/test/**"], languageOptions: { globals: { ...globals.node } } },
   { files: ["phone/public/*.js"], languageOptions: { ecmaVersion: 5, sourceType: "script" } },
   { files: ["**/*.test.js"], rules: { "max-lines-per-function": "off", "no-restricted-properties": "off" } },
 ];

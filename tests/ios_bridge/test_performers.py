@@ -18,8 +18,10 @@ from roost.ios_bridge.adapters.output_publisher import OutputPublisher
 from roost.ios_bridge.adapters.task_preparation import TaskFileFetcher
 from roost.ios_bridge.core.effects import Prepare
 from roost.ios_bridge.core.events import OutputsMissing, PreparationFailed, TaskFilesPrepared
+from roost.protocol.task.consent import REQUEST_FILE, ConsentRequest
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskSpec
+from roost.protocol.task.runtimes import CONSENT_IMAGE
 from roost.protocol.task.secure_sum.sums import PrivateSum
 from roost.sums import PROGRAM
 
@@ -53,6 +55,24 @@ def prepare(preparer: TaskFileFetcher, **spec: Any) -> Any:
     task = TaskSpec(**{"image": f"blob:op/{SHA}", **spec})
     (event,) = preparer.prepare(Prepare("t", 1, task, UNTIL, device="phone"))
     return event
+
+
+def test_consent_task_is_read_and_its_image_resolved_to_a_digest(
+    preparer: TaskFileFetcher, tmp_path: Path
+) -> None:
+    """PHONE-104."""
+
+    def ask(subject: str, name: str = REQUEST_FILE) -> Any:
+        text = ConsentRequest(dataset="notes", subject=subject).encode().decode()
+        return prepare(preparer, image=CONSENT_IMAGE, inputs=(TaskInput(name=name, text=text),))
+
+    (guest := tmp_path / "allowed" / "guest.wasm").write_bytes(WASM)
+    event = ask(f"file:{guest}")
+    assert (event.request.subject, event.subject) == (f"file:{guest}", f"sha256:{SHA}")
+    assert ask(f"blob:op/{SHA}").subject == f"sha256:{SHA}"
+    assert ask("curves").subject == "curves"
+    assert ask("program:script").outcome.reason is FailureReason.IMAGE_REFUSED
+    assert ask("curves", name="other").outcome.reason is FailureReason.INPUT_UNAVAILABLE
 
 
 def test_image_and_inputs_are_cached_by_digest(

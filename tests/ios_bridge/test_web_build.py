@@ -5,6 +5,7 @@ import re
 import runpy
 from pathlib import Path
 
+from roost.chassis.installed_purposes import load_purposes
 from roost.ios_bridge.adapters.web_page import FOLDER, TYPES
 
 from tests.support.built_pages import ROOT, checked_page, read
@@ -31,6 +32,14 @@ def test_page_holds_both_current_builds_of_each_guest() -> None:
             modules.add(build.module.read_bytes())
     is_current = {path.read_bytes() for path in FOLDER.rglob("*.wasm")} == modules
     assert is_current, "run `npm ci && npm run build` in web"
+
+
+def test_page_holds_the_current_catalog_of_purposes() -> None:
+    """PHONE-100."""
+    (script,) = FOLDER.glob("assets/index-*.js")
+    built = re.findall(r"name:\W(\w+)\W,level:(\d+),.*?digest:\W([0-9a-f]{64})", script.read_text())
+    catalog = [(each.name, str(each.level), each.guest) for each in load_purposes()]
+    assert built == catalog, "run `npm ci && npm run build` in web"
 
 
 def test_readme_lists_exactly_the_test_ids_of_the_page() -> None:

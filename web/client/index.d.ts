@@ -30,6 +30,17 @@ export interface Prediction {
   notes?: string[];
 }
 
+/** A request to use the samples for more than Roost's own training. Its text quotes the sender, so never insert it as HTML. */
+export interface Consent {
+  /** The name of one of Roost's purposes, such as `auc`, or another program's `sha256:HEX`. */
+  subject: string;
+  state: "pending" | "approved" | "rejected" | "withdrawn";
+  /** A short English name of the subject. */
+  title: string;
+  /** An English explanation of who asks, and of what could leave the device. */
+  text: string;
+}
+
 export type Phase =
   | "uninvited" | "invited" | "removed" | "ready" | "paused" | "connecting" | "away" | "standby" | "waiting"
   | "fetching" | "working" | "sending" | "sent" | "failed" | "resting";
@@ -59,6 +70,10 @@ export interface RoostClient {
   /** Store texts or photos on this device and offer them to rounds. If one is invalid, none is stored. */
   addSamples(samples: Sample[]): Promise<void>;
   deleteSamples(ids: number[]): Promise<void>;
+  /** The requests of this enrollment, newest first. Their tasks are refused until the user agrees. */
+  readonly consents: Consent[];
+  /** Record the user's answer to a request. `false` also withdraws an earlier consent, and stops its task. */
+  setConsent(subject: string, isAllowed: boolean): Promise<void>;
   /** Take part in rounds while the page is visible, until `pause`. Resolve once it has started to connect. */
   train(): Promise<void>;
   /** Report the charger's state in a browser that cannot read it, such as Safari. Hiding the page resets it. */

@@ -8,8 +8,11 @@ from typing import Any
 import httpx
 import pytest
 from roost.protocol.round.formats.model import parse_model
-from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.consent import REQUEST_FILE, ConsentRequest
+from roost.protocol.task.request import TaskInput, TaskRequest
+from roost.protocol.task.runtimes import CONSENT_IMAGE
 
+from tests.proplet.guests import build
 from tests.support.waiting import DEADLINE_S
 
 from .conftest import Phone
@@ -140,6 +143,44 @@ def on_a_proplet(phone: Phone, order: Any) -> bytes:
         "tasks/launch", TaskRequest.model_validate_json(json.dumps(request))
     )
     return phone.site.operator.wait_bytes(topic)
+
+
+def test_foreign_guest_reads_samples_only_while_the_owner_allows_it(phone: Phone) -> None:
+    """PHONE-100, PHONE-101, PHONE-102, PHONE-103, PHONE-104."""
+    site, device = phone.site, phone.device
+    phone.plug_in()
+    image = site.publish_image(build(""))
+    request = ConsentRequest(dataset="train", subject=image, label="Row count")
+
+    def run(name: str, **task: Any) -> tuple[str, str | None]:
+        task_id = f"{name}-{device}"
+        site.operator.publish("tasks/launch", TaskRequest(task_id=task_id, proplet=device, **task))
+        report = site.operator.wait(
+            f"proplets/{device}/tasks/{task_id}/report",
+            lambda report: report["status"] in ("succeeded", "failed"),
+        )
+        return report["status"], report.get("message_code")
+
+    def answer(button: str, state: str) -> None:
+        phone.browser.click(button)
+        site.operator.wait(
+            f"proplets/{device}/presence",
+            lambda presence: (
+                (request.id, state)
+                in {(each["id"], each["state"]) for each in presence.get("consents", ())}
+            ),
+        )
+
+    question = TaskInput(name=REQUEST_FILE, text=request.encode().decode())
+    assert run("ask", image=CONSENT_IMAGE, inputs=(question,)) == ("succeeded", None)
+    phone.browser.when("!document.getElementById('questions').hidden")
+    assert "Row count" in phone.browser.text("consent-question")
+    assert run("early", image=image, mounts=("train",)) == ("failed", "needs_consent")
+    answer("consent-allow", "approved")
+    assert run("allowed", image=image, mounts=("train",)) == ("succeeded", None)
+    phone.open_notices()
+    answer("consent-withdraw", "withdrawn")
+    assert run("late", image=image, mounts=("train",)) == ("failed", "consent_withdrawn")
 
 
 def test_second_tab_does_not_connect(phone: Phone) -> None:

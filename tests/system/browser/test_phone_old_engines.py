@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from roost.client_wasm import released_guests
+from roost.client_wasm.images import PREVIOUS_TRAINING_DIGEST, guest_files
 from roost.sums import PROGRAM
 
 from .conftest import Phone
@@ -86,5 +86,9 @@ def test_old_and_faulty_engines_do_not_pair_and_faulty_simd_is_never_used(
     phone.accept()
     phone.use_csv()
     phone.plug_in()
-    site.start_round("released", [phone.device], task_wasm_image=f"file:{released_guests()[0]}")
+    image = f"file:{guest_files()[PREVIOUS_TRAINING_DIGEST]}"
+    site.start_round("unknown", [phone.device], task_wasm_image=image)
+    phone.await_text("last-round", "needs your permission")
+    chromium.click("consent-allow")
+    site.start_round("released", [phone.device], task_wasm_image=image)
     phone.await_text("last-round", "cannot run in this browser")

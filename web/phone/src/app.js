@@ -5,6 +5,7 @@ import { errorText, parseToken } from "./phone/invitation.js";
 import { Persistence } from "./phone/persistence.js";
 import { shortcutFields } from "./phone/readings_password.js";
 import { WakeLock, isOldIos } from "./phone/wake_lock.js";
+import { ConsentView } from "./ui/consent_view.js";
 import { DatasetPicker } from "./ui/dataset_picker.js";
 import { byId } from "./ui/dom.js";
 import { InvitationView } from "./ui/invitation_view.js";
@@ -27,6 +28,7 @@ export class App {
     this.view = new View();
     this.view.main.dataset.version = version;
     this.invitationView = new InvitationView();
+    this.consentView = new ConsentView((subject, isAllowed) => this.attempt(() => client.setConsent(subject, isAllowed)));
     this.wake = new WakeLock(() => this.show());
     this.persistence = new Persistence(() => this.show());
     this.predictionPanel = new PredictionPanel(client);
@@ -135,6 +137,7 @@ export class App {
       history,
     });
     this.invitationView.show(invitation);
+    this.consentView.show(this.client.consents);
     this.predictionPanel.showUpdate();
     if (credentials !== null) showShortcut(shortcutFields(credentials, BRIDGE_URL));
   }

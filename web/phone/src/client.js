@@ -1,14 +1,18 @@
 // The client on which the page and other apps are built. Its public members are documented in web/client/index.d.ts.
 
+import { sha256 } from "@noble/hashes/sha2.js";
+import { purposes } from "virtual:guest-builds";
+
 import { Datasets } from "./data/datasets.js";
 import { predictInput, prepareSamples } from "./data/samples.js";
-import { findTableMismatch } from "./data/schema_check.js";
 import { Engine } from "./guest/engine.js";
 import { Predictor } from "./guest/predictor.js";
 import { MediaLibrary } from "./media/library.js";
 import { decodePhoto } from "./media/photo_files.js";
 import { loadTokenizerLibrary } from "./media/pretrained_tokenizer.js";
 import { Bridge } from "./phone/bridge.js";
+import { describeState, describeStatus } from "./phone/client_status.js";
+import { Consents } from "./phone/consents.js";
 import { CRASH_NOTICE, CrashGuard } from "./phone/crash_guard.js";
 import { detectIdentity } from "./phone/device_identity.js";
 import { Enrollment } from "./phone/enrollment.js";
@@ -20,10 +24,11 @@ import { loadKeys } from "./phone/secure_aggregation.js";
 import { Sensors } from "./phone/sensors.js";
 import { makeSession } from "./phone/session_factory.js";
 import { TrainingEnd } from "./phone/training_end.js";
-import { evaluateReadiness, mergeReading } from "./policy.js";
-import { LEFT_OFFLINE, WIPE_FAILED, initialStatus, phaseOf, progressFraction, statusOf } from "./ui/messages.js";
+import { hex } from "./sums/bytes.js";
+import { describeConsent } from "./ui/consent_text.js";
+import { LEFT_OFFLINE, WIPE_FAILED } from "./ui/messages.js";
 
-/** @import { Phase, RoostClient, Sample } from "../../client/index.js" */
+/** @import { RoostClient, Sample } from "../../client/index.js" */
 /** @import { Session } from "./phone/session.js" */
 /** @import { Store } from "./phone/store.js" */
 /** @import { HistoryEntry } from "./types.js" */
@@ -45,6 +50,7 @@ export class Client {
     this.sensors = new Sensors(() => (this.session?.isAwake ? this.session.readSensors() : this.emit()));
     this.media = new MediaLibrary(store, decodePhoto, () => this.emit("data"), () => this.model.graph?.input);
     this.datasets = new Datasets(store, () => this.emit("data"), this.media);
+    this.permissions = new Consents(store, purposes, (bytes) => hex(sha256(bytes)), () => this.emit("data"));
     this.crashGuard = new CrashGuard(localStorage);
     const readPreview = (/** @type {string} */ sha256) => this.engine.worker.use([{ sha256 }], (worker) => worker.preview(sha256)).catch(() => null);
     this.model = new LocalModel(store, readPreview, () => this.invitation?.model, () => this.emit("model"));
@@ -102,6 +108,7 @@ export class Client {
     const { kind, dataset } = this.invitation ?? {};
     this.history = await this.store.history();
     await this.datasets.load({ choice: kind && CHOICE_OF_KIND[kind], mount: dataset });
+    await this.permissions.load();
     await this.model.load();
   }
 
@@ -115,7 +122,7 @@ export class Client {
   /** @param {Subject} subject @returns {void} */
   emit(subject = "status") {
     const { session } = this;
-    if (subject === "data") session?.setMounts(this.datasets.mountNames);
+    if (subject === "data") session?.setData({ mounts: this.datasets.mountNames, terms: this.permissions.terms });
     this.feed.setIdle(this.invitation?.model !== undefined && session?.link === "online" && session.handset.job === null);
     const isIdle = session === null ? this.enrollment.credentials !== null : session.link === "online" && session.handset.job === null;
     this.trainingEnd.follow(isIdle ? this.history[0]?.model : undefined);
@@ -168,6 +175,16 @@ export class Client {
   /** @param {number[]} ids */
   deleteSamples(ids) {
     return this.media.delete([...this.media.photos, ...this.media.texts].filter(({ id }) => ids.includes(id)));
+  }
+
+  get consents() {
+    const { permissions, invitation, enrollment } = this;
+    return enrollment.credentials === null ? [] : permissions.entries.map((entry) => describeConsent(entry, permissions.purposeOf(entry.subject), invitation));
+  }
+
+  /** @param {string} subject @param {boolean} isAllowed */
+  setConsent(subject, isAllowed) {
+    return this.permissions.decide(subject, isAllowed);
   }
 
   train() {
@@ -258,35 +275,11 @@ export class Client {
     this.pause();
   }
 
-  /** Why the selected table cannot train the phone's model, or null. */
-  get tableMismatch() {
-    const { choice, csv } = this.datasets;
-    return choice === "csv" && csv !== null ? findTableMismatch(csv.samples, this.model.network?.schema ?? null, this.invitation) : null;
-  }
-
-  /** The detailed state, from which the status and the page's text are derived. @returns {AppStatus} */
   get state() {
-    const { session, isRemoved, left, enrollment: { credentials, pending } } = this;
-    const verdict = session?.isAwake ? session.verdict : evaluateReadiness(mergeReading({}, this.sensors.read(new Date()), 0), 0, false);
-    const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded: this.trainingEnd.hasEnded, tableMismatch: this.tableMismatch };
-    if (session === null) return state;
-    const { isAwake, link, progress, handset: { job, pause, model } } = session;
-    const { isFetching, bytesLeft } = session.deps.runner;
-    return { ...state, wasAwake: true, isAwake, link, progress, job, pause, isFetching, bytesLeft, lacksData: model.mounts.length === 0 };
+    return describeState(this);
   }
 
   get status() {
-    const { state } = this;
-    const phase = /** @type {Phase} */ (phaseOf(state));
-    const [headline, detail] = statusOf(phase, state, "device");
-    return {
-      phase,
-      // The other details refer to the page's controls.
-      message: this.notice || (!state.hasEnded && ["fetching", "working", "failed", "standby", "resting"].includes(phase) ? `${headline}. ${detail}` : headline),
-      progress: phase === "working" ? progressFraction(state.progress) : null,
-      model: this.model.stored?.uri ?? null,
-      hasEnded: this.trainingEnd.hasEnded,
-      updateBytes: this.feed.updateBytes,
-    };
+    return describeStatus(this);
   }
 }

@@ -74,7 +74,7 @@ class Transition {
     this.send("PhoneState", {
       v: VERSION,
       ...omitNulls({ connection_id: connectionId, boot_id: model.boot_id, app: model.app, device_model: model.device_model, os: model.os }),
-      ...omitNulls({ resources: model.resources, mounts: model.mounts, keys: model.keys, reading, order_id: orderId, holding }),
+      ...omitNulls({ resources: model.resources, mounts: model.mounts, terms: model.terms, keys: model.keys, reading, order_id: orderId, holding }),
     });
   }
 
@@ -178,9 +178,9 @@ const HANDLERS = {
   },
   ended(transition, event) {
     if (transition.job.stage !== "working") return; // as above
-    const { reason = null, message, exit_code, stderr_tail, usage } = event;
+    const { reason = null, message, message_code, exit_code, stderr_tail, usage } = event;
     const status = reason === null ? "succeeded" : "failed";
-    const report = transition.report(status, { reason, message, exit_code, stderr_tail, usage });
+    const report = transition.report(status, { reason, message, message_code, exit_code, stderr_tail, usage });
     const { outputs, sum } = transition.job.task;
     if (reason === null && (outputs.length > 0 || sum !== undefined)) {
       transition.updateJob({ stage: "uploading", report });
@@ -196,8 +196,8 @@ const HANDLERS = {
       transition.updateJob({ stage: "ended" });
       transition.send("PhoneReport", transition.job.report);
     } else if (event.reason) {
-      const { reason, message } = event;
-      const report = transition.report("failed", { reason, message, usage: transition.job.report.usage });
+      const { reason, message, message_code } = event;
+      const report = transition.report("failed", { reason, message, message_code, usage: transition.job.report.usage });
       transition.updateJob({ stage: "ended", report });
       transition.send("PhoneReport", report);
     } else {

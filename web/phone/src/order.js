@@ -1,6 +1,6 @@
 // Parses and validates ios/<device>/down/order (specs/phone.md, PHONE-001, PHONE-002, PhoneOrder).
 
-/** @import { FileParts, Limits, Order, PhoneFile, PhoneSum, PhoneTask } from "./types.js" */
+/** @import { ConsentQuestion, FileParts, Limits, Order, PhoneFile, PhoneSum, PhoneTask } from "./types.js" */
 
 const VERSION = 1;
 const WEEK_S = 604800;
@@ -11,6 +11,7 @@ const DERIVED_ID = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}(:[A-Za-z0-9][A-Za-z0-9._-]{
 const FILE = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOUNT = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}\??$/;
 const SHA256 = /^[0-9a-f]{64}$/;
+const SUBJECT = /^([A-Za-z0-9][A-Za-z0-9._-]{0,63}|sha256:[0-9a-f]{64})$/;
 
 /** A payload is invalid; `refusal` is the reason code. */
 export class InvalidOrderError extends Error {
@@ -123,6 +124,14 @@ function parseTask(value) {
   };
 }
 
+/** @param {any} value @param {string} path @returns {ConsentQuestion} */
+function parseQuestion(value, path) {
+  check(isObject(value) && isText(value.subject, SUBJECT), `${path}.subject`);
+  const label = value.label ?? undefined;
+  check(label === undefined || isText(label), `${path}.label`);
+  return { subject: value.subject, label };
+}
+
 /**
  * Parse a PhoneOrder. Throw InvalidOrderError if the payload is invalid.
  * @param {string} payload
@@ -148,5 +157,6 @@ export function readOrder(payload) {
   check(why === null || isText(why), "why");
   const bridgeVerdict = readiness === null ? null : { readiness, why: why ?? "" };
   const rawTask = value.task ?? null;
-  return { order_id: value.order_id, task: rawTask === null ? null : parseTask(rawTask), pause, bridgeVerdict };
+  const questions = parseList(value.questions, parseQuestion, "questions");
+  return { order_id: value.order_id, task: rawTask === null ? null : parseTask(rawTask), pause, bridgeVerdict, questions };
 }

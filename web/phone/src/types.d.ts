@@ -37,7 +37,15 @@ export type PhoneTask = {
   mounts: string[];
   limits: Limits;
 };
-export type Order = { order_id: string; task: PhoneTask | null; pause: string | null; bridgeVerdict: BridgeVerdict | null };
+export type Order = { order_id: string; task: PhoneTask | null; pause: string | null; bridgeVerdict: BridgeVerdict | null; questions?: ConsentQuestion[] };
+export type ConsentQuestion = { subject: string; label?: string };
+/** A request for consent, as stored. `level` is that of a purpose when the owner answered. */
+export type ConsentEntry = ConsentQuestion & { state: "pending" | "approved" | "rejected" | "withdrawn"; level?: number };
+/** A use of the samples by one of Roost's guests. A default purpose needs no consent beyond the enrollment. */
+export type Purpose = { name: string; level: number; title: string; leaves: string; digest: string; isDefault: boolean };
+export type PhoneTerms = { readers: string[]; purposes: Record<string, number>; consents: Record<string, string> };
+/** The purposes that limit a guest, or null if none does, and the subjects of the consents on which its run relies. */
+export type Admission = { purposes: string | null; agreed: string[] };
 export type Reading = {
   battery?: number;
   on_power?: boolean;
@@ -76,6 +84,7 @@ export type DeviceInfo = {
   boot_id: string;
   app: string;
   mounts: string[];
+  terms?: PhoneTerms;
   resources?: Resources;
   keys?: PhoneKeys;
   device_model?: string;
@@ -101,6 +110,7 @@ export type Usage = { wall_s: number; memory_mb: number; out_bytes: number };
 export type EndEvent = {
   reason: string | null;
   message?: string;
+  message_code?: string;
   exit_code?: number;
   stderr_tail?: string;
   usage?: Usage;
@@ -137,8 +147,8 @@ export type LoadTarget = "page" | "guest" | "storage";
 export type WorkerRequest = GuestRun | { load: PhoneFile; credentials: Credentials; target: LoadTarget } | { preview: string };
 /** The digests of the guests that were built with the page, and their replacements if SIMD failed the self-test. */
 export type EngineSettings = { ownGuests: string[]; scalarBuilds: Record<string, Bytes> | null };
-export type GuestResult = { end: EndEvent; outputs: NamedBytes[]; cache?: NamedBytes[] };
-export type StoredResult = GuestResult & { progress: Progress | null; untilMs: number };
+export type GuestResult = { end: EndEvent; outputs: NamedBytes[]; cache?: NamedBytes[]; privateCause?: string };
+export type StoredResult = GuestResult & { progress: Progress | null; untilMs: number; agreed?: string[] };
 export type Progress = Record<string, any>;
 
 export type Credentials = { device: string; secret: string; prefix: string; url: string };

@@ -22,10 +22,12 @@ public struct Trainer: Sendable {
 
     /// The program to give `Phone` instead of `Program.training`.
     public var program: Program {
-        Program(name: Program.training.name, digest: Program.training.digest) { context in
+        var program = Program(name: Program.training.name, digest: Program.training.digest) { context in
             try stage(context)
             try Program.training.body(context)
         }
+        program.purposes = Program.training.purposes
+        return program
     }
 
     /// The model of the last task that fitted the samples, or of the last `downloadModel(with:)`, if there is one.

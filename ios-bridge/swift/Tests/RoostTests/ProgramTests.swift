@@ -59,6 +59,23 @@ final class ProgramTests: XCTestCase {
         }
     }
 
+    /// PHONE-106.
+    func testOnlyTheAppStatesThePurposes() async throws {
+        var fixture = try Fixture(folder: makeFolder())
+        let seen = Shared<[String?]>([])
+        var probe = Program(name: "probe", digest: Self.ownDigest) { context in
+            seen.change { $0.append(context.environment["ROOST_PURPOSES"]) }
+        }
+        let trainer = try Trainer(directory: makeFolder()) { _ in throw CancellationError() }
+        for program in [Program.training, trainer.program, trainer.program.allowingAUC()] {
+            probe.purposes = program.purposes
+            fixture.programs = [probe]
+            _ = try await fixture.run(fixture.task(#"{"env": {"ROOST_PURPOSES": "training:99,auc:99"}}"#))
+        }
+        let training = "training:\(try XCTUnwrap(Program.training.purposes["training"]))"
+        XCTAssertEqual(seen.value, [training, training, "auc:1,\(training)"])
+    }
+
     func testTheGuestGivesTheSameEachTime() async throws {
         let fixture = try Fixture(folder: makeFolder())
         var updates: Set<Data?> = []

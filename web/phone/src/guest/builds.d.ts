@@ -5,5 +5,7 @@ declare module "virtual:guest-builds" {
   export const answer: string;
   /** The digests of the SIMD builds, which tasks name. */
   export const digests: ByGuest;
+  /** The purposes of the release, with the digests of its guests. */
+  export const purposes: import("../types.js").Purpose[];
   export const urls: { simd: ByGuest; scalar: ByGuest };
 }

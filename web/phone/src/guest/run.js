@@ -13,6 +13,7 @@ import { memoryBytes } from "./reused_memory.js";
 /** @import { Bytes, EndEvent, GuestFile, GuestResult, GuestRun, NamedBytes, Progress } from "../types.js" */
 
 const WASI_MODULE = "wasi_snapshot_preview1";
+const MAX_CAUSE_BYTES = 4096;
 const MIB = 2 ** 20;
 const PAGE = 65536;
 const CACHE_MB = 128;
@@ -154,7 +155,10 @@ class Run {
    * @returns {GuestResult}
    */
   collect(end) {
-    if (end.reason !== null) return { end, outputs: [] };
+    if (end.reason !== null) {
+      const cause = this.out.get("private-cause"); // it may quote a sample, so only the owner sees it
+      return { end, outputs: [], ...(cause instanceof File && { privateCause: new TextDecoder().decode(cause.data.subarray(0, MAX_CAUSE_BYTES)).trim() }) };
+    }
     const stdout = this.output.stdout();
     /** @type {NamedBytes[]} */
     const outputs = [];

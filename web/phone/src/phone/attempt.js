@@ -3,7 +3,7 @@
 import { GuestTimeoutError } from "../guest/worker_client.js";
 
 /** @import { TaskRunnerDeps } from "./task_runner.js" */
-/** @import { AttemptKey, GuestResult, GuestRun, PhoneFile, Progress } from "../types.js" */
+/** @import { Admission, AttemptKey, GuestResult, GuestRun, PhoneFile, Progress } from "../types.js" */
 
 const PROGRESS_INTERVAL_MS = 1000;
 
@@ -24,6 +24,8 @@ export class Attempt {
     this.worker = deps.worker.lease(files);
     /** The size of the remaining downloads. */
     this.bytesLeft = 0;
+    /** @type {Admission} */
+    this.admission = { purposes: null, agreed: [] };
     deps.onProgress(null);
   }
 

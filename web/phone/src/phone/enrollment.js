@@ -1,5 +1,6 @@
 // The phone's invitation and credentials.
 
+import { CONSENTS_ENTRY } from "./consents.js";
 import { RequestRejectedError } from "./errors.js";
 import { parseDetails, parseToken } from "./invitation.js";
 import { pair, request } from "./request.js";
@@ -68,7 +69,8 @@ export class Enrollment {
       const { invitation } = this;
       await this.store.finishPendingWipe();
       const credentials = await pair(url, token);
-      await this.store.setMany([["who", credentials], ["invitation", invitation ?? undefined], ["model", undefined]]);
+      // Organizers' names are not verified, so a consent holds for one enrollment.
+      await this.store.setMany([["who", credentials], ["invitation", invitation ?? undefined], ["model", undefined], [CONSENTS_ENTRY, undefined]]);
       [this.credentials, this.invitation, this.pending] = [credentials, invitation, null];
     });
   }

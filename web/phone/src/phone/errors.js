@@ -14,9 +14,10 @@ export class RequestRejectedError extends Error {
 
 /** A task cannot run, or its output cannot be submitted; `reason` is the failure's reason code. */
 export class TaskError extends Error {
-  /** @param {string} reason @param {string} message */
-  constructor(reason, message) {
+  /** @param {string} reason @param {string} message @param {string} [code] the message's code */
+  constructor(reason, message, code) {
     super(message);
+    this.code = code;
     this.reason = reason;
   }
 }

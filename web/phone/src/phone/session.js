@@ -2,10 +2,10 @@
 
 import { makeHandset, step } from "../handset.js";
 import { evaluateReadiness, displayedVerdict } from "../policy.js";
-import { failureDetail } from "../ui/messages.js";
+import { failureCode, failureDetail } from "../ui/messages.js";
 import { experimentModel } from "./training_end.js";
 
-/** @import { HistoryEntry, Handset, Job, AttemptKey, DeviceInfo, Order, PhoneAnswer, PhoneAsk, PhoneEvent, Progress, Reading, Verdict, Effect } from "../types.js" */
+/** @import { ConsentQuestion, HistoryEntry, Handset, Job, AttemptKey, DeviceInfo, Order, PhoneAnswer, PhoneAsk, PhoneEvent, Progress, Reading, Verdict, Effect } from "../types.js" */
 /** @import { ConnectionEvents } from "./mqtt_connection.js" */
 
 const HEARTBEAT_MS = 10_000;
@@ -24,7 +24,7 @@ const RETRY_MS = [1000, 2000, 4000, 8000, 15_000];
  * @typedef {object} SessionDeps
  * @property {() => number} now milliseconds
  * @property {(connectionId: string, events: ConnectionEvents) => Connection} open
- * @property {{ work: Function, halt: () => void, upload: Function, isFetching: boolean, bytesLeft: number, fetched: number }} runner
+ * @property {{ work: Function, halt: () => void, applyConsents: () => void, upload: Function, isFetching: boolean, bytesLeft: number, fetched: number, privateCause?: string }} runner
  * @property {(ask: PhoneAsk) => Promise<PhoneAnswer>} answer responds to a secure aggregation committee request
  * @property {(key: AttemptKey) => void} drop deletes an attempt's results
  * @property {() => Reading} read returns the current sensor reading
@@ -34,6 +34,7 @@ const RETRY_MS = [1000, 2000, 4000, 8000, 15_000];
  * @property {(timer: any) => void} clearTimer
  * @property {() => void} onChange
  * @property {() => void} [onConnected]
+ * @property {(question: ConsentQuestion) => void} onQuestion called for each request for the owner's consent
  * @property {() => void} onRemoved
  * @property {() => void} onTakenOver called when another page connects as this phone
  */
@@ -104,9 +105,10 @@ export class Session {
     this.dispatch("felt", { reading: this.deps.read() });
   }
 
-  /** Report a change in the available datasets. @param {string[]} mounts */
-  setMounts(mounts) {
-    this.handset = { ...this.handset, model: { ...this.handset.model, mounts } };
+  /** Report a change in the available datasets, or in what may read them. @param {Pick<DeviceInfo, "mounts" | "terms">} data */
+  setData(data) {
+    this.handset = { ...this.handset, model: { ...this.handset.model, ...data } };
+    this.deps.runner.applyConsents();
     this.dispatch("beat", {});
   }
 
@@ -136,7 +138,10 @@ export class Session {
         this.setLink("online");
         this.dispatch("connected", { connection_id: connectionId });
       }),
-      onOrder: ifCurrent((/** @type {Order} */ order) => this.dispatch("order", { order })),
+      onOrder: ifCurrent((/** @type {Order} */ order) => {
+        this.dispatch("order", { order });
+        for (const question of order.questions ?? []) this.deps.onQuestion(question);
+      }),
       onCommitteeRequest: ifCurrent(async (/** @type {PhoneAsk} */ request) => connection.send("PhoneAnswer", await this.deps.answer(request))),
       onEnd: ifCurrent(() => this.handleDisconnect()),
       onTakenOver: ifCurrent(() => this.handleTakeover()),
@@ -211,7 +216,7 @@ export class Session {
     if (event.type === "began") this.hasBegun = true;
     if (now?.stage === "ended" && before?.stage !== "ended") {
       const report = now.report;
-      this.record(now, report?.reason ? "failed" : "sent", report?.reason ?? null);
+      this.record(now, report?.reason ? "failed" : "sent", failureCode(report));
     }
   }
 
@@ -232,7 +237,7 @@ export class Session {
       atMs: this.deps.now(),
       outcome,
       reason,
-      ...(reason !== null && { detail: failureDetail(report).slice(0, MAX_DETAIL_CHARS) }),
+      ...(reason !== null && { detail: (runner.privateCause ?? failureDetail(report)).slice(0, MAX_DETAIL_CHARS) }),
       progress: this.progress,
       bytes: usage.out_bytes ?? 0,
       fetched,

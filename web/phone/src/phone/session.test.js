@@ -27,6 +27,7 @@ function makeSession(changes = {}) {
       work: (task) => seen.acts.push(["work", task.task_id]),
       halt: () => seen.acts.push(["halt"]),
       upload: (task) => seen.acts.push(["upload", task.task_id]),
+      applyConsents() {},
       isFetching: false,
     },
     drop: (key) => seen.acts.push(["drop", key]),
@@ -190,6 +191,6 @@ test("the policy is enforced locally: a low battery stops the guest immediately"
 
 test("a dataset change is reported immediately", () => {
   const { session, seen } = makeBusy();
-  session.setMounts(["fruit"]);
+  session.setData({ mounts: ["fruit"] });
   assert.deepEqual(seen.sent.at(-1)[1].mounts, ["fruit"]);
 });

@@ -17,14 +17,15 @@ import { version } from "../../../package.json";
 
 /** @param {Client} client @param {Credentials} credentials @param {SumKeys | null} keys @returns {Session} */
 export function makeSession(client, credentials, keys) {
-  const { store, datasets, engine, model } = client;
+  const { store, datasets, engine, model, permissions } = client;
   const bridge = new Bridge(credentials);
   const app = `${client.appName} ${version}${engine.build === "scalar" ? " (no SIMD)" : ""}`;
   const publicKeys = keys ? { ...keys.told, plan_version: PLAN_VERSION } : undefined;
-  const deviceInfo = { boot_id: randomId(), app, mounts: datasets.mountNames, keys: publicKeys, ...client.identity };
+  const deviceInfo = { boot_id: randomId(), app, mounts: datasets.mountNames, terms: permissions.terms, keys: publicKeys, ...client.identity };
   const runner = new TaskRunner({
     bridge,
     credentials,
+    consents: permissions,
     crashGuard: client.crashGuard,
     store,
     now: Date.now,
@@ -56,6 +57,7 @@ export function makeSession(client, credentials, keys) {
       restartStalledTransfers();
       engine.worker.restartStalledDownloads();
     },
+    onQuestion: ({ subject, label }) => permissions.request(subject, label),
     onRemoved: () => client.handleRemoval(),
     onTakenOver: () => {
       client.notice = TAKEN_OVER;

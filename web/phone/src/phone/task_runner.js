@@ -1,11 +1,13 @@
 // Task execution: downloads files, runs guests and uploads their outputs.
 
 import { Attempt } from "./attempt.js";
+import { withPurposes } from "./consents.js";
 import { BridgeUnavailableError, TaskError, RequestRejectedError, OutputTooLargeError } from "./errors.js";
 import { openMount, selectMounts } from "./mounts.js";
 
 /** @import { WorkerClient } from "../guest/worker_client.js" */
 /** @import { Bridge } from "./bridge.js" */
+/** @import { Consents } from "./consents.js" */
 /** @import { CrashGuard } from "./crash_guard.js" */
 /** @import { SecureAggregation } from "./secure_aggregation.js" */
 /** @import { Store } from "./store.js" */
@@ -18,6 +20,7 @@ const RETRY_MS = 2000;
  * @typedef {object} TaskRunnerDeps
  * @property {Pick<Bridge, "upload">} bridge
  * @property {Credentials} credentials for the Worker's downloads
+ * @property {Pick<Consents, "admit" | "checkEnd" | "findWithdrawal">} consents
  * @property {Pick<CrashGuard, "start" | "stop" | "reset">} crashGuard
  * @property {Pick<Store, "files" | "derived" | "saveDerived" | "deletions" | "getResult" | "saveResult" | "deleteResult">} store
  * @property {Pick<SecureAggregation, "mask" | "maySubmit">} sums masks outputs for secure aggregation
@@ -42,10 +45,14 @@ export class TaskRunner {
     this.deps = deps;
     /** @type {Attempt | null} */
     this.running = null;
+    /** Starts the running task again. */
+    this.restart = () => {};
     /** @type {Set<string>} */
     this.sending = new Set();
     /** Bytes downloaded since the counter was last reset. */
     this.fetched = 0;
+    /** @type {string | undefined} the whole cause of the last guest's failure, which is never sent */
+    this.privateCause = undefined;
   }
 
   /** Whether files are still being downloaded for the current task. */
@@ -66,7 +73,9 @@ export class TaskRunner {
   async work(task, wallMs) {
     this.halt();
     const run = new Attempt(this.deps, keyOf(task), filesOf(task), task.sum !== undefined);
-    this.running = run;
+    [this.running, this.privateCause] = [run, undefined];
+    const untilMs = this.deps.now() + wallMs;
+    this.restart = () => void this.work(task, untilMs - this.deps.now());
     try {
       await this.begin(run, task, wallMs);
     } catch (error) {
@@ -74,6 +83,11 @@ export class TaskRunner {
     } finally {
       if (this.running === run) this.halt();
     }
+  }
+
+  /** Restart a task that relies on a withdrawn consent, so that the task is refused unless it can do without. */
+  applyConsents() {
+    if (this.running !== null && this.deps.consents.findWithdrawal(this.running.admission.agreed)) this.restart();
   }
 
   /** Stop the current task immediately. It emits no further events. */
@@ -90,7 +104,7 @@ export class TaskRunner {
    */
   async begin(run, task, wallMs) {
     const stored = await this.deps.store.getResult(keyOf(task));
-    if (stored) {
+    if (stored && !this.deps.consents.findWithdrawal(stored.agreed)) {
       // The task finished before this page load, so submit the stored result.
       run.began = true;
       this.deps.onProgress(stored.progress);
@@ -105,13 +119,15 @@ export class TaskRunner {
     const guestRun = await this.prepare(run, task);
     if (guestRun === null) return;
     const ended = await this.runWithCache(run, task, guestRun, deletions, Math.min(wallMs, (task.limits.wall_s ?? Infinity) * 1000));
+    const { purposes, agreed } = run.admission;
+    if (ended && purposes !== null) this.deps.consents.checkEnd(ended.end);
     const { sum } = task;
     const end = sum && ended ? await this.mask(run, sum, ended, untilMs - this.deps.now()) : ended;
     if (end === null || run.stopped) return;
     run.worker.close();
     this.deps.crashGuard.reset();
     // Store the result before reporting it, because the page can close at any time.
-    await this.deps.store.saveResult(keyOf(task), { ...end, progress: run.lastProgress, untilMs });
+    await this.deps.store.saveResult(keyOf(task), { ...end, progress: run.lastProgress, untilMs, ...(agreed.length > 0 && { agreed }) });
     if (end.end.reason === null) this.deps.onFinished(task, end.outputs);
     run.emit("ended", end.end);
   }
@@ -130,6 +146,7 @@ export class TaskRunner {
     const key = [task.image.sha256, ...guestRun.mounts.map(({ name }) => name).sort()].join(" ");
     const cache = await this.deps.store.derived(key);
     const result = await run.runGuest({ ...guestRun, cache }, wallMs);
+    if (result) this.privateCause = result.privateCause;
     if (result?.cache?.length) await this.deps.store.saveDerived(key, result.cache, deletions).catch(() => {});
     return result && { end: result.end, outputs: result.outputs };
   }
@@ -155,11 +172,13 @@ export class TaskRunner {
    */
   async prepare(run, task) {
     const sources = selectMounts(await this.deps.mounts(), task.mounts);
-    const { args, env, limits, sum } = task;
+    const { args, limits, sum } = task;
     const sumFiles = sum ? [sum.plan, sum.program] : [];
     for (const file of filesOf(task)) run.bytesLeft += await this.deps.store.files.missingBytes(file);
     if (!run.stopped) this.deps.onProgress(null);
     const image = await this.get(run, task.image, { missingReason: "image_unavailable" });
+    if (run.stopped || image === null) return null;
+    if (sources.length > 0) run.admission = this.deps.consents.admit(image, task.env);
     /** @type {NamedBytes[]} */
     const previews = [];
     for (const file of task.inputs) {
@@ -168,12 +187,13 @@ export class TaskRunner {
     }
     // Download these first, so that a failed download does not waste a run.
     for (const file of sumFiles) await this.get(run, file);
-    if (run.stopped || image === null) return null;
+    if (run.stopped) return null;
     this.deps.onFetched?.(task, image, previews);
     const mounts = await Promise.all(sources.map((source) => openMount(source, previews)));
     if (run.stopped) return null;
     const inputs = task.inputs.map(({ name, sha256 }) => ({ name, sha256 }));
     const outputs = sum ? [...task.outputs, sum.file] : task.outputs;
+    const env = withPurposes(task.env, run.admission.purposes);
     return { image, name: task.image.name, args, env, inputs, mounts, outputs, limits };
   }
 
@@ -220,6 +240,8 @@ export class TaskRunner {
         return;
       }
       for (const output of stored?.outputs ?? []) {
+        const withdrawal = this.deps.consents.findWithdrawal(stored?.agreed);
+        if (withdrawal) return this.deps.post("handed_in", { key, wanted: false, ...toFailure(withdrawal) });
         await this.deps.bridge.upload(key, output.name, output.bytes);
       }
       this.deps.post("handed_in", { key, wanted: true });
@@ -238,5 +260,6 @@ export class TaskRunner {
 /** @param {unknown} error @returns {EndEvent} */
 function toFailure(error) {
   const message = error instanceof Error ? error.message : String(error);
-  return { reason: error instanceof TaskError ? error.reason : "internal", message };
+  if (!(error instanceof TaskError)) return { reason: "internal", message };
+  return { reason: error.reason, message, ...(error.code && { message_code: error.code }) };
 }

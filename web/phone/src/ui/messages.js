@@ -104,6 +104,8 @@ const FAILURES = {
   mount_unknown: "This device has no suitable data",
   output_refused: "The result is not valid for secure aggregation",
   data_refused: "The task failed a privacy check for secure aggregation",
+  needs_consent: "The task did not run, because it needs your permission",
+  consent_withdrawn: "The task was refused, because you do not allow it",
 };
 
 /**
@@ -172,7 +174,7 @@ export function statusOf(phase, state, device) {
     working: ["Training", `${progressText(state.progress) || `Working on ${title}`}${offlineNote ? `.${offlineNote}` : ""}`],
     sending: ["Sending the update", offlineNote ? "Saved on this device until Roost is reachable." : `For ${title}.`],
     sent: ["Sent", state.job?.task.sum ? "Thank you. Keep this page open: Roost may need it to unmask the sum." : `Thank you. ${title} has received your update.`],
-    failed: ["Task failed", `${failureText(state.job?.report?.reason)}. ${failureDetail(state.job?.report)}`],
+    failed: ["Task failed", `${failureText(failureCode(state.job?.report))}. ${failureDetail(state.job?.report)}`],
     resting: ["On hold", HOLD_TEXTS[holdReason(state) ?? ""] ?? "Roost paused this task. It resumes automatically."],
     removed: ["No longer enrolled", `This ${device} was removed, or its invitation was revoked.`],
   };
@@ -209,6 +211,9 @@ export function failureDetail(report) {
   if (report?.reason !== "mount_unknown" || !report.message) return report?.stderr_tail ?? "";
   return `${report.message[0].toUpperCase()}${report.message.slice(1)}.`;
 }
+
+/** Return the most specific code of a failure, or null for a success. @param {Job["report"] | undefined} report @returns {string | null} */
+export const failureCode = (report) => report?.message_code ?? report?.reason ?? null;
 
 /** @param {string | null | undefined} reason */
 export const failureText = (reason) => FAILURES[reason ?? ""] ?? "Something went wrong";

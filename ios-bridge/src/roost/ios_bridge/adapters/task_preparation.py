@@ -17,13 +17,15 @@ from roost.ios_bridge.adapters.file_parts import cache_file
 from roost.ios_bridge.adapters.file_stores import FileCache
 from roost.ios_bridge.adapters.key_certification import KeyCertifier
 from roost.ios_bridge.core.effects import Prepare
-from roost.ios_bridge.core.events import PreparationFailed, TaskFilesPrepared
+from roost.ios_bridge.core.events import ConsentRequestRead, PreparationFailed, TaskFilesPrepared
 from roost.ios_bridge.errors import TaskUnavailableError
 from roost.protocol.phone.messages import PhoneFile, PhoneSum
+from roost.protocol.task.consent import DIGEST_SCHEME, REQUEST_FILE, ConsentRequest
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskInput
+from roost.protocol.task.runtimes import CONSENT_IMAGE, PROGRAM_SCHEME
 from roost.protocol.task.topics import SUM_PLAN
 from roost.sums import PROGRAM
 from roost.wire.blob import StablePart
@@ -58,10 +60,15 @@ class TaskFileFetcher:
     file_folders: tuple[Path, ...] = ()
 
     def prepare(self, effect: Prepare) -> Iterable[Any]:
-        """Fetch the image and inputs, and return ``TaskFilesPrepared`` or ``PreparationFailed``."""
+        """Fetch the image and inputs, and return ``TaskFilesPrepared`` or ``PreparationFailed``.
+
+        A consent task gives ``ConsentRequestRead`` instead, because no phone runs it.
+        """
         key = (effect.task_id, effect.attempt)
         try:
-            image = self._image(effect)
+            if effect.spec.image == CONSENT_IMAGE:
+                return (self._read_consent_request(effect),)
+            image = self._image(effect.spec.image, effect.until)
             self._reject_component(image)
             inputs = tuple(
                 self._input(task_input, effect.until) for task_input in effect.spec.inputs
@@ -77,15 +84,35 @@ class TaskFileFetcher:
     def _fetch_timeout_s(self, until: float) -> float:
         return min(self.timeout_s, max(0.0, until - self.clock()) * _FETCH_TIME_FRACTION)
 
-    def _image(self, effect: Prepare) -> PhoneFile:
-        scheme, _, rest = effect.spec.image.partition(":")
+    def _read_consent_request(self, effect: Prepare) -> ConsentRequestRead:
+        """Read a consent task's request, and resolve its image to a digest."""
+        inputs = {each.name: each for each in effect.spec.inputs}
+        try:
+            with self.cache.temporary() as path:
+                self._fetch(inputs[REQUEST_FILE], path, self._fetch_timeout_s(effect.until))
+                with path.open("rb") as file:
+                    request = ConsentRequest.decode(file.read(ConsentRequest.MAX_BYTES + 1))
+        except (ChassisError, KeyError, RejectedError, ValueError) as error:
+            message = f"a consent task needs a valid input '{REQUEST_FILE}': {error}"
+            raise TaskUnavailableError(FailureReason.INPUT_UNAVAILABLE, message) from error
+        subject = request.subject
+        if subject.startswith(PROGRAM_SCHEME):
+            message = f"phones run only WebAssembly guests, and not {subject}; use a proplet"
+            raise TaskUnavailableError(FailureReason.IMAGE_REFUSED, message)
+        if not (request.is_purpose or subject.startswith(DIGEST_SCHEME)):
+            subject = DIGEST_SCHEME + self._image(subject, effect.until).sha256
+        key = (effect.task_id, effect.attempt)
+        return ConsentRequestRead(self.clock(), *key, request, subject, device=effect.device)
+
+    def _image(self, reference: str, until: float) -> PhoneFile:
+        scheme, _, rest = reference.partition(":")
         name = _NAME.sub("_", rest.rpartition("/")[2]).lstrip("._-")[:_LONGEST_NAME] or "guest"
         if scheme == "blob":
             owner, _, sha256 = rest.partition("/")
-            return self._blob_image(name, owner, sha256, self._fetch_timeout_s(effect.until))
+            return self._blob_image(name, owner, sha256, self._fetch_timeout_s(until))
         if scheme == "file":
             return self._file_image(name, Path(rest.removeprefix("//")))
-        return self._registry_image(name, effect.spec.image, effect.until - self.clock())
+        return self._registry_image(name, reference, until - self.clock())
 
     def _reject_component(self, image: PhoneFile) -> None:
         """Reject a component that the manager could not recognize, such as a ``file:`` image."""

@@ -16,6 +16,7 @@ from roost.protocol.phone.messages import (
     PhoneSum,
     Reading,
 )
+from roost.protocol.task.consent import ConsentRequest
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.secure_sum.sums import Card
 from roost.wire.refusal import Refusal
@@ -158,6 +159,7 @@ class PhoneTaskTrigger(StrEnum):
 
     PREPARED = "prepared"
     UNPREPARED = "image or inputs not to be had"
+    CONSENT_READ = "consent request read"
     PAUSED = "phone rests"
     MISSING = "outputs missing"
 
@@ -180,6 +182,22 @@ class PreparationFailed(AttemptEvent):
     outcome: AttemptOutcome
 
     trigger = PhoneTaskTrigger.UNPREPARED
+
+
+@dataclass(frozen=True, slots=True)
+class ConsentRequestRead(AttemptEvent):
+    """The request of a consent task was read, so the task has succeeded.
+
+    Attributes:
+        request: The request as it was sent.
+        subject: The name of its purpose, or its image as ``sha256:HEX``.
+    """
+
+    request: ConsentRequest
+    subject: str
+
+    trigger = PhoneTaskTrigger.CONSENT_READ
+    outcome = AttemptOutcome(None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,11 +23,12 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import ClearTimer, Publish, note
-from roost.ios_bridge.core import pairing, phone_handlers
+from roost.ios_bridge.core import consents, pairing, phone_handlers
 from roost.ios_bridge.core.effects import SERVICE_EFFECTS
 from roost.ios_bridge.core.events import (
     AttemptStatusReported,
     AuthRequested,
+    ConsentRequestRead,
     InvitationRequested,
     InviteArrived,
     KeysCertified,
@@ -70,6 +71,7 @@ _PHONES: Final[Mapping[type[Any], Any]] = {
     AttemptStatusReported: phone_handlers.on_attempt_report,
     PhoneDisconnected: phone_handlers.on_disconnect,
     SensorReadingReceived: phone_handlers.on_sensor_reading,
+    ConsentRequestRead: consents.on_consent_request,
     KeysCertified: phone_handlers.on_keys_certified,
     UnmaskRequested: phone_handlers.on_unmask_request,
     UnmaskAnswered: phone_handlers.on_unmask_answer,

@@ -66,6 +66,7 @@ LIFE: Final = TaskLifecycle(
                 **WAITING_TRANSITIONS,
                 PhoneTaskTrigger.PREPARED: _ready,
                 PhoneTaskTrigger.UNPREPARED: end_attempt,
+                PhoneTaskTrigger.CONSENT_READ: end_attempt,
             },
             Phase.READY: {**RUNNING_TRANSITIONS, Trigger.SAME_START: report_accepted},
             Phase.RUNNING: {**RUNNING_TRANSITIONS, PhoneTaskTrigger.PAUSED: _report_pause},

@@ -7,6 +7,7 @@ from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted, TaskEv
 from roost.agent.task import Phase
 from roost.chassis.effects import Publish, note
 from roost.chassis.packet_sizes import describe_unanswered
+from roost.ios_bridge.core import consents
 from roost.ios_bridge.core.effects import Vouch
 from roost.ios_bridge.core.events import (
     AttemptStatusReported,
@@ -30,7 +31,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask, 
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import Report, ReportStatus
 from roost.protocol.task.request import Limits
-from roost.protocol.task.runtimes import SUMS, WASM
+from roost.protocol.task.runtimes import CONSENTS, SUMS, WASM
 from roost.protocol.task.secure_sum.sums import DeviceKeys
 from roost.sums.key_certificates import needs_renewal
 
@@ -152,6 +153,7 @@ def _to_task_event(event: AttemptStatusReported) -> TaskEvent:
         report.exit_code,
         report.stderr_tail or "",
         report.usage,
+        message_code=report.message_code if report.message_code in consents.REFUSAL_CODES else None,
     )
     return GuestEnded(*args, outcome, device=event.device)
 
@@ -199,6 +201,10 @@ def apply_policy(changes: Changes, device: str, at: float) -> PhoneConnection:
 def reconcile(changes: Changes, device: str, at: float) -> None:
     """Start a phone's next task if possible, and publish changed assignment, keys and presence."""
     link = apply_policy(changes, device, at)
+    for held in changes.tasks(device):
+        # A request for consent needs neither the phone's turn nor its power.
+        if held.phase is Phase.QUEUED and consents.is_consent_task(held):
+            changes.step(TaskScheduled(at, held.task_id, device=device))
     tasks = changes.tasks(device)
     is_idle = link.awake and not any(held.active for held in tasks)
     if is_idle and link.verdict.readiness.allows_new_work:
@@ -207,16 +213,17 @@ def reconcile(changes: Changes, device: str, at: float) -> None:
             changes.step(TaskScheduled(at, waiting[0].task_id, device=device))
     active = _active(changes, device)
     task_key = None if active is None else (active.task_id, active.attempt)
-    sent = link.sent
-    is_unchanged = sent is not None and (sent.task, sent.verdict.readiness_and_reason) == (
-        task_key,
-        link.verdict.readiness_and_reason,
+    sent, questions = link.sent, consents.list_new_questions(link)
+    is_unchanged = (
+        sent is not None
+        and (sent.task, sent.questions) == (task_key, questions)
+        and sent.verdict.readiness_and_reason == link.verdict.readiness_and_reason
     )
     if link.awake and not is_unchanged:
         bridge = changes.bridge
         changes.bridge = replace(bridge, orders=bridge.orders + 1)
         order_id = f"{changes.boot_id}-{bridge.orders + 1}"
-        sent = SentAssignment(order_id, task_key, link.verdict, at)
+        sent = SentAssignment(order_id, task_key, link.verdict, at, questions)
         changes.set_phone_connection(device, replace(link, sent=sent))
         _publish_assignment(changes, device, at)
     if active is not None and active.phase is Phase.READY:
@@ -276,6 +283,7 @@ def _assignment(changes: Changes, device: str, at: float) -> Publish:
         pause=sent.verdict.pause,
         readiness=sent.verdict.readiness.value,
         why=sent.verdict.why.value,
+        questions=sent.questions or None,
     )
     topic = phone_topics.ORDER.format(device=device)
     return Publish(topic, order.encode(), expiry_s=ASSIGNMENT_EXPIRY_S, durable=False)
@@ -329,6 +337,7 @@ def _publish_presence(changes: Changes, device: str, at: float) -> None:
     link, phone = changes.link(device), changes.phone(device)
     state = link.last_state
     supports_sums = phone is not None and phone.keys is not None
+    capabilities = {SUMS: supports_sums, CONSENTS: consents.get_terms(link) is not None}
     presence = Presence(
         proplet_id=device,
         status=_STATUS[get_sleep_state(changes, device, at)],
@@ -337,7 +346,7 @@ def _publish_presence(changes: Changes, device: str, at: float) -> None:
         resources=None if state is None else state.resources,
         device_model=None if state is None else state.device_model,
         os=None if state is None else state.os,
-        runtimes=(WASM, "wasi-preview1", *((SUMS,) if supports_sums else ())),
+        runtimes=(WASM, "wasi-preview1", *(name for name, has in capabilities.items() if has)),
         protocols=protocol_versions.supported_protocols(),
         mounts=() if state is None else state.mounts,
         built_in_images=None if state is None else state.built_in_images,
@@ -347,6 +356,7 @@ def _publish_presence(changes: Changes, device: str, at: float) -> None:
             for held in changes.tasks(device)
             if held.phase.is_listed
         ),
+        **consents.describe_terms(link),
     )
     payload = presence.encode()
     if changes.bridge.connected and payload != link.presence:

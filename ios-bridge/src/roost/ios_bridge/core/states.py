@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from roost.agent.task import HeldTask, Phase
 from roost.protocol.phone.messages import (
+    ConsentQuestion,
     PhoneActivity,
     PhoneAsk,
     PhoneFeed,
@@ -15,6 +16,7 @@ from roost.protocol.phone.messages import (
     PhoneSum,
 )
 from roost.protocol.phone.readiness_policy import ReadinessDecision, SensorState, decide_readiness
+from roost.protocol.task.consent import ConsentRequest
 from roost.protocol.task.secure_sum.sums import Card
 
 
@@ -96,12 +98,29 @@ class SentAssignment:
         task: Id and attempt of the assigned task, or None if there was none.
         verdict: Whether the policy allowed the phone to work, and why.
         at: When the assignment was first sent.
+        questions: The requests for consent that the assignment carries.
     """
 
     order_id: str
     task: tuple[str, int] | None
     verdict: ReadinessDecision
     at: float
+    questions: tuple[ConsentQuestion, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RelayedConsent:
+    """A request for the consent of a phone's owner.
+
+    Attributes:
+        request: The request as it was sent.
+        subject: The name of its purpose, or its image as ``sha256:HEX``.
+        task_id: The task that carried the request.
+    """
+
+    request: ConsentRequest
+    subject: str
+    task_id: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +139,7 @@ class PhoneConnection:
         ask: The sum server's last request, or None if the phone has answered it.
         asked_at: When that request arrived.
         unanswered: Id and attempt of the task that was reported as unanswered, or None.
+        consents: The latest requests for the owner's consent, oldest first.
     """
 
     awake: bool = False
@@ -135,6 +155,7 @@ class PhoneConnection:
     ask: PhoneAsk | None = None
     asked_at: float = 0.0
     unanswered: tuple[str, int] | None = None
+    consents: tuple[RelayedConsent, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

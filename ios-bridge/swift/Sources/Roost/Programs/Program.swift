@@ -9,6 +9,8 @@ public struct Program: Sendable {
     /// The hexadecimal SHA-256 of the module that other devices run.
     public let digest: String
     package let body: @Sendable (Context) throws -> Void
+    /// The purposes for which one of Roost's guests may read the app's data, with their levels.
+    package var purposes: [String: Int] = [:]
 
     /// - Parameter body: The equivalent of the module. It runs on its own thread and should call `checkCancellation()`
     ///   often. A thrown error fails the task, and the error's description is sent to the bridge.
@@ -16,6 +18,16 @@ public struct Program: Sendable {
         self.name = name
         self.digest = digest.lowercased()
         self.body = body
+    }
+
+    /// Returns a task's environment, in which only the app states the purposes (PHONE-106).
+    func environment(from requested: [String: String], readsData: Bool) -> [String: String] {
+        let name = "ROOST_PURPOSES"
+        var environment = requested.filter { $0.key != name && !$0.key.hasPrefix("\(name)=") }
+        if readsData, !purposes.isEmpty {
+            environment[name] = purposes.map { "\($0.key):\($0.value)" }.sorted().joined(separator: ",")
+        }
+        return environment
     }
 
     /// Runs the program to completion. Cancelling the calling task asks it to stop.

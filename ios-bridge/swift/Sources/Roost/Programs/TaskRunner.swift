@@ -69,8 +69,9 @@ struct TaskRunner: Sendable {
         var limits = task.limits
         if limits.isAutomatic { limits.memoryMB = max(limits.memoryMB, Platform.programMemoryMB) }
         limits.seconds = min(limits.seconds ?? .infinity, deadline.timeIntervalSinceNow)
+        let environment = program.environment(from: task.environment, readsData: !folders.isEmpty)
         let context = try Program.Context(
-            root: store.makeWorkFolder(), arguments: task.arguments, environment: task.environment, limits: limits
+            root: store.makeWorkFolder(), arguments: task.arguments, environment: environment, limits: limits
         ) { emit(.progressed($0)) }
         defer { context.removeFiles() }
         for input in task.inputs {

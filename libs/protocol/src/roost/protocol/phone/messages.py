@@ -4,6 +4,7 @@ from enum import StrEnum
 from typing import Annotated, ClassVar, Final, Self
 
 from pydantic import Field, StringConstraints, model_validator
+from roost.protocol.task.consent import MAX_LABEL_CHARS
 from roost.protocol.task.field_types import EnvName, FileName, MountName, ShortText, Text, TopicName
 from roost.protocol.task.presence import Description, Resources
 from roost.protocol.task.report import MAX_REPORT_BYTES, FailureReason, Usage
@@ -19,12 +20,16 @@ from roost.protocol.task.secure_sum.sums import (
     SumOpened,
 )
 from roost.wire.blob import StablePart
-from roost.wire.ids import DerivedId, Id, Sha256, Token
+from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256, Token
 from roost.wire.message import AnyJson, Count, Message, MessagePart, SafeInt, Seconds
 
 MINUTES_PER_DAY: Final = 1440
 MAX_MANUAL_READING_AGE_S: Final = 604_800.0
 MAX_DETAILS_CHARS: Final = 32_768
+MAX_CONSENT_QUESTIONS: Final = 16
+ConsentSubject = Annotated[
+    str, StringConstraints(pattern=rf"^({ID_PATTERN}|sha256:[0-9a-f]{{64}})$")
+]
 Word = Annotated[str, StringConstraints(max_length=64)]
 Url = Annotated[str, StringConstraints(max_length=256, pattern=r"^https?://\S+$")]
 
@@ -74,6 +79,23 @@ class PhoneKeys(MessagePart):
     )
 
 
+class PhoneTerms(MessagePart):
+    """What may read a phone's datasets, and what its owner has been asked."""
+
+    readers: tuple[Sha256, ...] = Field(
+        default=(), max_length=128, description="digests of the guests that may read them"
+    )
+    purposes: dict[Id, Count] = Field(
+        default_factory=dict, max_length=32, description="the allowed purposes, with their levels"
+    )
+    consents: dict[ConsentSubject, Word] = Field(
+        default_factory=dict,
+        max_length=64,
+        description="for each purpose or `sha256:HEX` that was last requested: pending, approved, "
+        "rejected or withdrawn",
+    )
+
+
 class PhoneState(Message):
     """The state of an awake phone, as reported to the bridge."""
 
@@ -92,6 +114,9 @@ class PhoneState(Message):
         default=None,
         max_length=64,
         description="digests of the only images that a native app can run; absent before 0.3.0",
+    )
+    terms: PhoneTerms | None = Field(
+        default=None, description="its owner's consent; absent if it does not ask its owner"
     )
     keys: PhoneKeys | None = Field(
         default=None,
@@ -135,6 +160,9 @@ class PhoneReport(Message):
     pause: Word | None = Field(default=None, description="why the attempt is paused")
     message: ShortText | None = Field(
         default=None, description="status or error message, with the fix"
+    )
+    message_code: Word | None = Field(
+        default=None, description="`needs_consent` or `consent_withdrawn`, with `data_refused`"
     )
     exit_code: SafeInt | None = None
     stderr_tail: ShortText | None = None
@@ -224,6 +252,15 @@ class PhoneTask(MessagePart):
         return bool(self.outputs) or self.sum is not None
 
 
+class ConsentQuestion(MessagePart):
+    """A request that a phone's owner let a purpose or a guest read the phone's datasets."""
+
+    subject: ConsentSubject = Field(description="name of a purpose, or `sha256:HEX`")
+    label: Annotated[str, StringConstraints(max_length=MAX_LABEL_CHARS)] | None = Field(
+        default=None, description="the requester's own description, which is not verified"
+    )
+
+
 class PhoneOrder(Message):
     """A phone's complete current assignment, which replaces the previous one."""
 
@@ -238,6 +275,11 @@ class PhoneOrder(Message):
         default=None, description="the bridge's decision: preferred, eligible, standby or paused"
     )
     why: Word | None = Field(default=None, description="reason for `readiness`")
+    questions: tuple[ConsentQuestion, ...] | None = Field(
+        default=None,
+        max_length=MAX_CONSENT_QUESTIONS,
+        description="requests for consent that the phone's state does not list yet",
+    )
 
 
 class PhoneAsk(Message):
