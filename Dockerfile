@@ -24,10 +24,13 @@ ENV UV_PROJECT_ENVIRONMENT=/opt/roost \
 WORKDIR /src
 COPY . .
 ARG PACKAGE=roost-cli
-# Proplets never use external storage.
+# Proplets never use external storage. They need the guests' purposes and digests, but not the guests.
 RUN --mount=type=cache,target=/root/.cache/uv \
     uv sync --frozen --no-default-groups --no-editable --package "$PACKAGE" \
-    $([ "$PACKAGE" = roost-proplet ] || echo --package roost-chassis --extra alerts --extra postgresql --extra s3)
+    $([ "$PACKAGE" = roost-proplet ] || echo --package roost-chassis --extra alerts --extra postgresql --extra s3) \
+    && if [ "$PACKAGE" = roost-proplet ]; then \
+       install -D --mode=644 --target-directory="$(echo /opt/roost/lib/python3.*/site-packages/roost)/client_wasm" \
+       client-wasm/src/roost/client_wasm/purposes.toml client-wasm/src/roost/client_wasm/*.sha256; fi
 # Remove the libraries' tests, stubs, headers, static archives and debug symbols. The shared libraries
 # of NumPy and psycopg were patched after linking, and `strip` breaks them.
 RUN find /opt/roost -depth \( -type d -name tests -o -name "*.pyi" -o -name "*.h" -o -name "*.a" \) -exec rm -r {} + \

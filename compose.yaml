@@ -273,6 +273,7 @@ services:
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-1/roost.env
       ROOST_PROPLET_ID: proplet-1
+      ROOST_TRUST_SITE: "true"
       ROOST_SUPERVISOR: compose
       ROOST_STATE_DIR: /roost/proplets/proplet-1/state
       ROOST_DATA_DIR: /roost/proplets/proplet-1/data
@@ -286,6 +287,7 @@ services:
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-2/roost.env
       ROOST_PROPLET_ID: proplet-2
+      ROOST_TRUST_SITE: "true"
       ROOST_SUPERVISOR: compose
       ROOST_STATE_DIR: /roost/proplets/proplet-2/state
       ROOST_DATA_DIR: /roost/proplets/proplet-2/data
@@ -299,6 +301,7 @@ services:
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-3/roost.env
       ROOST_PROPLET_ID: proplet-3
+      ROOST_TRUST_SITE: "true"
       ROOST_SUPERVISOR: compose
       ROOST_STATE_DIR: /roost/proplets/proplet-3/state
       ROOST_DATA_DIR: /roost/proplets/proplet-3/data

@@ -33,6 +33,8 @@ set_tcp_nodelay true
 
 # Each `roost up` of the tests would start a dashboard; those that look at it ask for one.
 os.environ.setdefault("ROOST_DASHBOARD_PORT", "off")
+# A test owns the proplets that it starts. Those of tests/support/enrolled_devices.py have no trust.
+os.environ.setdefault("ROOST_TRUST_SITE", "true")
 # A task that always fails is retried twice, and the default pauses would add 25 s to its test.
 os.environ.setdefault("ROOST_RETRY_PAUSE_S", "0.05")
 

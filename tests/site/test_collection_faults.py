@@ -8,7 +8,7 @@ import pytest
 from roost.proplet.adapters.input_faults import faults_file, find_input_faults
 from roost.proplet.adapters.streams.stdio_lines import StreamStats
 from roost.proplet.core.data_grants import DataAccessGrant
-from roost.proplet.core.data_guard import MountRules
+from roost.proplet.core.mount_rules import MountRules
 from roost.site.collection import faults
 from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
 from roost.site.collection.faults import FaultWatch

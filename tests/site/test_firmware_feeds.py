@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from roost.cli.commands.datasets import data_collect
 from roost.proplet.adapters.input_faults import find_input_faults
-from roost.proplet.core.data_guard import MountRules
+from roost.proplet.core.mount_rules import MountRules
 from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
 from roost.site.collection.intake import Intake
 from roost.site.collection.local_problems import find_local_problems

@@ -18,6 +18,9 @@ from tests.support.waiting import DEADLINE_S, wait_until
 from .environment import minimal_environment
 from .secured_broker import await_connected
 
+NO_TRUST = {"ROOST_TRUST_SITE": "false"}
+"""Gives an enrolled device the default terms, which the environment of the tests lifts."""
+
 
 def command(*args: object, **more: Any) -> Process[str]:
     """Start a `roost` command in a separate process."""
@@ -67,7 +70,7 @@ def await_online(name: str, *at: object) -> None:
 def proplet(settings: Path) -> Iterator[Process[bytes]]:
     """Run a device's proplet with the settings that enrollment wrote."""
     lines = (line.partition("=") for line in settings.read_text().splitlines())
-    env = {**minimal_environment(), **{key: value for key, _, value in lines}}
+    env = {**minimal_environment(), **NO_TRUST, **{key: value for key, _, value in lines}}
     argv = [sys.executable, "-m", "roost.proplet"]
     log = settings.with_name("log")
     with log.open("wb") as out, Process(argv, env=env, stdout=out, stderr=out) as process:
@@ -85,7 +88,13 @@ def supervised_proplet(settings: Path, python: str = sys.executable) -> Iterator
     loop = f"set -a; . {settings}; while true; do {python} -m roost.proplet; sleep 0.2; done"
     log = settings.with_name("log")
     with log.open("wb") as out:
-        process = Process(["/bin/sh", "-c", loop], stdout=out, stderr=out, start_new_session=True)
+        process = Process(
+            ["/bin/sh", "-c", loop],
+            env={**os.environ, **NO_TRUST},
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
+        )
         try:
             yield log
         finally:

@@ -11,10 +11,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from roost.chassis.installed_purposes import load_purposes
 from roost.client_wasm import guest_digest, guest_path, released_guests
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
-from roost.proplet.core.data_guard import MountRules
+from roost.proplet.core.mount_rules import MountRules
 from roost.site.device import mount_rules
 from roost.site.device.mount_rules import read_rules
 from roost.site.state_dir import StateDir
@@ -274,7 +275,11 @@ def test_a_rule_without_topics_prints_the_command_that_permits_training(
     allow = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     [command] = re.findall(r"`roost (.*--training)`", roost(*allow).err)
     assert roost(*shlex.split(command), "--state", state.root).code == 0
-    guard = MountRules(read_grants("m", place.read_bytes())).guard(["fruit"]).admit(guest_digest())
+    guard = (
+        MountRules(read_grants("m", place.read_bytes()), catalog=load_purposes())
+        .guard(["fruit"])
+        .admit(guest_digest())
+    )
     guard.check(["fl/rounds/r1/updates/p1", "fl/tables/t1/p1", f"blobs/p1/{A}/0"])
     guard.check(["fl/rounds/r1/total", "outputs/sum-server/table-1"])
     assert "--training" not in roost(*allow).err

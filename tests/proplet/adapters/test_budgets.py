@@ -19,8 +19,8 @@ from roost.proplet.core.data_grants import (
     PrivacyBudgetLimit,
     read_grants,
 )
-from roost.proplet.core.data_guard import MountRules
 from roost.proplet.core.events import PrivacyBudgetsReported
+from roost.proplet.core.mount_rules import MountRules
 from roost.proplet.core.states import ConnectionState
 from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import ModuleCache, Stopper

@@ -18,6 +18,7 @@ from roost.proplet.adapters.message_decoding import decode, own_presence_topic, 
 from roost.proplet.adapters.telemetry import TelemetrySampler
 from roost.proplet.core.effects import Execute, StopGuest
 from roost.proplet.core.events import AllowedProgramsReported, DataMountsReported, MarkedOffline
+from roost.proplet.core.terms_announcement import TermsAnnouncement
 from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
@@ -208,7 +209,7 @@ def test_last_will_tracks_current_programs_and_mounts(monkeypatch: pytest.Monkey
     will = LastWill(online, left.append, posted.append)
     found = (
         AllowedProgramsReported(1.0, ("backup",), ("program",)),
-        DataMountsReported(2.0, ("data",), ()),
+        DataMountsReported(2.0, ("data",)),
     )
     for event in (*found, found[0]):
         will.post(event)
@@ -327,7 +328,7 @@ def test_a_changed_rule_is_announced_before_the_next_telemetry(sampled):
         '[[allow]]\nmount = "m"\nimages = ["*"]\ntopics = []\n'
     )
     sampled.sampler.poll_rules()
-    assert [event.readers for event in sampled.posted] == [{"m": {"*": 0}}]
+    assert [event.terms.readers for event in sampled.posted] == [{"m": {"*": 0}}]
 
 
 def test_a_new_mount_is_announced_before_the_next_telemetry(sampled):
@@ -358,7 +359,8 @@ def test_sampler_reports_mount_changes_and_sends_telemetry_only_if_connected(
     sampler.poll_mounts()
     (sampled.folder / "attic").mkdir()
     sampler.poll_mounts()
-    assert sampled.posted[1:] == [DataMountsReported(7.0, ("attic",))]
+    [found] = sampled.posted[1:]
+    assert found.mounts == found.terms.default_terms == ("attic",)
     said: list[object] = []
     with monkeypatch.context() as patched:
         patched.setattr(sampled.session, "publish", said.append)
@@ -375,7 +377,8 @@ def test_sampler_reports_guarded_mounts_and_readers_but_no_topics(sampled: Sampl
     entry = '[[allow]]\nmount = "attic"\nimages = []\ntopics = ["secret/place"]\n'
     (sampled.folder / RULES_FILE_NAME).write_text(entry)
     sampled.sampler.poll_mounts()
-    assert sampled.posted == [DataMountsReported(7.0, ("attic",), ("attic",), (), {"attic": {}})]
+    terms = TermsAnnouncement(("attic",), readers={"attic": {}}, purposes={"attic": {}})
+    assert sampled.posted == [DataMountsReported(7.0, ("attic",), terms)]
 
 
 def test_sampler_reports_mounts_restricted_to_secure_sums(sampled: Sampled) -> None:
@@ -384,7 +387,8 @@ def test_sampler_reports_mounts_restricted_to_secure_sums(sampled: Sampled) -> N
     (sampled.folder / RULES_FILE_NAME).write_text(entry)
     sampled.sampler.poll_mounts()
     readers = {"attic": {"program:x": 5}}
-    assert sampled.posted == [DataMountsReported(7.0, (), ("attic",), (("attic", 5),), readers)]
+    terms = TermsAnnouncement(("attic",), {"attic": 5}, readers, purposes={"attic": {}})
+    assert sampled.posted == [DataMountsReported(7.0, (), terms)]
 
 
 def test_telemetry_reports_faults_until_resolved(sampled: Sampled) -> None:

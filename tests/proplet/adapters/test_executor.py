@@ -52,7 +52,7 @@ class ExecutorHarness:
     """An executor with fake dependencies and a fixed clock."""
 
     def __init__(self, folder: Path, modules: ModuleCache) -> None:
-        self.now = NOW
+        self.now, self.is_trusted = NOW, True
         self.posted: list[Any] = []
         self.on_post: Callable[[Any], None] = lambda _event: None
         self.transport = MemoryTransport()
@@ -70,10 +70,11 @@ class ExecutorHarness:
         runtimes = RuntimeRegistry(
             WasmRuntime(self.images, modules, kept), programs.runtime(folder)
         )
+        rules = MountRulesFile(self.data / RULES_FILE_NAME, is_trusted=lambda: self.is_trusted)
         ticks = itertools.count(step=100)  # the pause is over when the first task comes
         self.executor = Executor(
             self.folders, runtimes, self.transport,
-            Mounts(self.data, MountRulesFile(self.data / RULES_FILE_NAME)), lambda: self.now,
+            Mounts(self.data, rules), lambda: self.now,
             self._post, 1.0,
             TaskStreamManager(
                 self.session, folder / "streams", StreamLoadBalancer("p", lambda _tasks: None)

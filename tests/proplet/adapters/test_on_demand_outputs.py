@@ -55,7 +55,7 @@ class Device:
         self.outputs = OutputPublisher(
             "p1",
             folders,
-            Mounts(self.data, MountRulesFile(self.data / RULES_FILE_NAME)),
+            Mounts(self.data, MountRulesFile(self.data / RULES_FILE_NAME, is_trusted=lambda: True)),
             FilePublisher(
                 self.transport, folders.blob_lists, server=self.server, on_demand_above=0
             ),

@@ -48,7 +48,10 @@ def transport() -> MemoryTransport:
 @pytest.fixture
 def outputs(tmp_path: Path, transport: MemoryTransport) -> OutputPublisher:
     """Return outputs over fakes."""
-    mounts = Mounts(tmp_path / "data", MountRulesFile(tmp_path / "data" / RULES_FILE_NAME))
+    mounts = Mounts(
+        tmp_path / "data",
+        MountRulesFile(tmp_path / "data" / RULES_FILE_NAME, is_trusted=lambda: True),
+    )
     folders = TaskFolders(tmp_path / "tasks")
     sums = make_masker(tmp_path, transport)
     return OutputPublisher(

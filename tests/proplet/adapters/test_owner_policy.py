@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 from roost.agent.effects import SendOutputs
-from roost.proplet.adapters.data.mounts import find_policies
 from roost.proplet.adapters.data.program_policy import compute_task_digest
 from roost.proplet.adapters.executor import Executor, _permitted_progress
 from roost.proplet.core.data_grants import DataAccessGrant
@@ -72,7 +71,7 @@ def test_settings_apply_under_an_alias(device: Device) -> None:
     assert device.launch("program:x", mounts=["loft"], outputs=PLAIN).reason is None
     assert json.loads(device.transport.sent[-1].payload) == POLICY
     mounts = device.executor.mounts
-    announced = find_policies(mounts.rules.current(), mounts.find())
+    announced = mounts.announce(mounts.find()).policies
     assert {name: [policy.settings for policy in found] for name, found in announced.items()} == {
         "attic": POLICY,
         "loft": POLICY,

@@ -248,7 +248,10 @@ def send(tmp_path: Path) -> Callable[..., Any]:
     """Return what sends an attempt's outputs, by default one that read the attic."""
     (tmp_path / "data/attic").mkdir(parents=True)
     transport = MemoryTransport()
-    mounts = Mounts(tmp_path / "data", MountRulesFile(tmp_path / "data" / RULES_FILE_NAME))
+    mounts = Mounts(
+        tmp_path / "data",
+        MountRulesFile(tmp_path / "data" / RULES_FILE_NAME, is_trusted=lambda: True),
+    )
     folders = TaskFolders(tmp_path / "tasks")
     sums = make_masker(tmp_path, transport)
     outputs = OutputPublisher(
@@ -350,7 +353,7 @@ def test_publish_error_of_a_guarded_task_omits_the_output_size(
 def test_invalid_or_missing_required_rules_file_fails_at_startup(tmp_path: Path) -> None:
     """GUEST-041."""
     path = tmp_path / RULES_FILE_NAME
-    assert MountRulesFile(path).current().guarded == frozenset()
+    assert MountRulesFile(path).current().with_own_terms == frozenset()
     with pytest.raises(RulesLoadError, match="ROOST_MOUNT_RULES"):
         MountRulesFile(path, required=True)
     path.write_text("[[allow]]\nmount = 'a'\nimages = []\ntopics = ['#/a']\n")
@@ -368,4 +371,4 @@ def test_invalid_or_missing_required_rules_file_fails_at_startup(tmp_path: Path)
     with pytest.raises(RulesLoadError, match=r"\?: Is a directory") as told:
         MountRulesFile(strange)
     assert str(told.value).isascii()
-    assert MountRulesFile(None).current().guarded == frozenset()
+    assert MountRulesFile(None).current().with_own_terms == frozenset()

@@ -174,7 +174,7 @@ def test_failure_reason_is_reported_without_program_output(device: Device) -> No
     assert silent.message == "the program exited successfully but printed no number"
     failed = device.run("sys.exit(found)")
     assert failed.reason is FailureReason.EXIT_CODE
-    assert "only in a secure sum; run the program manually" in failed.message
+    assert "only in a secure sum; the device's owner can see" in failed.message
 
 
 def test_secret_is_detected_in_every_channel_without_the_rule(device: Device) -> None:

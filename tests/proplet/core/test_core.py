@@ -37,6 +37,7 @@ from roost.proplet.core.events import (
 )
 from roost.proplet.core.handle import PropletCore
 from roost.proplet.core.migrations import TASK
+from roost.proplet.core.terms_announcement import TermsAnnouncement
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import StopReason
@@ -154,18 +155,20 @@ def test_presence_lists_allowed_programs_and_runtimes() -> None:
 def test_presence_lists_guarded_mounts() -> None:
     """GUEST-050."""
     made = world()
-    [card] = published(made.do(DataMountsReported(1.0, ("attic",), ("attic",))), "presence")
+    [card] = published(
+        made.do(DataMountsReported(1.0, ("attic",), TermsAnnouncement(("attic",)))), "presence"
+    )
     assert card["guarded"] == ["attic"]
     [card] = published(made.do(Connected(2.0, 2)), "presence")
     assert card["guarded"] == ["attic"]
-    [card] = published(made.do(DataMountsReported(3.0, ("attic",), ())), "presence")
+    [card] = published(made.do(DataMountsReported(3.0, ("attic",))), "presence")
     assert card.get("guarded", []) == []
 
 
 def test_presence_lists_sum_only_mounts_and_their_minimums() -> None:
     """SUM-035."""
     found = DataMountsReported(
-        1.0, ("attic",), ("attic",), (("attic", 5),), {"attic": {"program:x": 5}}
+        1.0, ("attic",), TermsAnnouncement(("attic",), {"attic": 5}, {"attic": {"program:x": 5}})
     )
     [card] = published(world().do(found), "presence")
     assert card["readers"] == {"attic": {"program:x": 5}}

@@ -6,7 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.proplet.core.data_grants import ANY, DataAccessGrant, InvalidRulesError, read_grants
-from roost.proplet.core.data_guard import MAX_READERS, DataGuard, MountRules
+from roost.proplet.core.data_guard import DataGuard
+from roost.proplet.core.mount_rules import MountRules
+from roost.proplet.core.terms_announcement import MAX_READERS, announce_terms
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -97,10 +99,11 @@ def passes(rules: MountRules, mounts: list[str], image: str, topics: list[str]) 
     return True
 
 
-def test_unguarded_mounts_are_unrestricted() -> None:
+def test_only_trust_opens_a_mount_without_entries() -> None:
     """GUEST-040."""
-    rules = MountRules((allow("attic", A, topics=("out",)),))
-    assert passes(MountRules(), ["attic"], B, ["anywhere"])
+    rules = MountRules((allow("attic", A, topics=("out",)),), trusts_site=True)
+    assert not passes(MountRules(), ["attic"], B, [])
+    assert passes(MountRules(), [], B, ["anywhere"])
     assert passes(rules, ["cellar"], B, ["anywhere"])
     assert passes(rules, [], B, ["anywhere"])
     assert not passes(rules, ["cellar", "attic"], B, ["out"])
@@ -192,7 +195,6 @@ def test_every_topic_at_every_mount_needs_an_entry(
             for each in grants
         )
         for mount in mounts
-        if mount in {each.mount for each in grants}
         for topic in [None, *topics]
     )
     assert passes(MountRules(grants), mounts, image, topics) is allowed
@@ -209,7 +211,7 @@ def test_mount_stays_guarded_after_its_entries_are_removed(
     last = files[-1]
     for mount in {each.mount for grants in files for each in grants}:
         admitted = any(each.mount == mount and each.admits(image) for each in last)
-        assert mount in rules.guarded
+        assert mount in rules.with_own_terms
         assert passes(rules, [mount], image, []) is admitted
 
 
@@ -238,10 +240,10 @@ def test_strictest_mount_sets_the_minimum_sum_size() -> None:
 def test_mount_is_sum_only_if_all_its_programs_require_sums() -> None:
     """The largest minimum applies (SUM-035)."""
     three, five = (DataAccessGrant("a", frozenset({A}), ("#",), sum_of=n) for n in (3, 5))
-    assert MountRules((three, five, allow("b", A))).sums_of == {"a": 5}
-    assert MountRules((three, allow("a", B))).sums_of == {}
-    assert MountRules((three, allow("a"))).sums_of == {"a": 3}
-    assert MountRules((three, allow("a", A))).sums_of == {"a": 3}, (
+    assert announce_terms(MountRules((three, five, allow("b", A))), {}).sums_of == {"a": 5}
+    assert announce_terms(MountRules((three, allow("a", B))), {}).sums_of == {}
+    assert announce_terms(MountRules((three, allow("a"))), {}).sums_of == {"a": 3}
+    assert announce_terms(MountRules((three, allow("a", A))), {}).sums_of == {"a": 3}, (
         "of two entries the stricter counts"
     )
 
@@ -330,9 +332,14 @@ def test_presence_predicts_which_images_a_policy_admits() -> None:
     )
     rules = MountRules(grants, closed=frozenset({"closed"}))
     old = Presence(
-        proplet_id="p", status=PresenceStatus.ONLINE, boot_id="b", guarded=tuple(rules.guarded)
+        proplet_id="p",
+        status=PresenceStatus.ONLINE,
+        boot_id="b",
+        guarded=tuple(rules.with_own_terms),
     )
-    new = Presence.decode(old.model_copy(update={"readers": rules.readers}).encode())
+    new = Presence.decode(
+        old.model_copy(update={"readers": announce_terms(rules, {}).readers}).encode()
+    )
     guest, other, registry = f"blob:operator/{A}", f"blob:operator/{B}", "oci://r/guest:1"
     images = (guest, other, "program:fit", "program:x", registry)
     assert [new.may_read("a", image) for image in images] == [True, False, True, False, None]
@@ -345,7 +352,9 @@ def test_presence_predicts_which_images_a_policy_admits() -> None:
 def test_presence_omits_a_mount_with_too_many_readers() -> None:
     """Its policy is then unknown rather than incomplete (GUEST-050)."""
     many = allow("a", *(f"program:p{n}" for n in range(MAX_READERS + 1)))
-    assert MountRules((many, allow("b", A))).readers == {"b": {f"sha256:{A}": 0}}
+    assert announce_terms(MountRules((many, allow("b", A))), {}).readers == {
+        "b": {f"sha256:{A}": 0}
+    }
 
 
 @pytest.mark.parametrize("topic", ["in/p1", f"blobs/p1/{C}/0"])

@@ -2,9 +2,10 @@
 
 import pytest
 from roost.proplet.core.data_grants import InvalidRulesError, read_grants
-from roost.proplet.core.data_guard import MountRules, announce_policies
 from roost.proplet.core.events import DataMountsReported
+from roost.proplet.core.mount_rules import MountRules
 from roost.proplet.core.states import ConnectionState
+from roost.proplet.core.terms_announcement import announce_terms
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.presence import Presence, PresenceStatus
 
@@ -51,7 +52,7 @@ def test_the_environment_has_the_settings_of_the_admitted_entries_only() -> None
         "ROOST_GUARDED": "1",
         "X": "y", "ROOST_POLICY": '[{"a":1.5}]', "PROPLET_ID": "p",
     }  # fmt: skip
-    assert rules().guard(["m"]).environment(requested, "p") == {"ROOST_COST": "ask", "X": "y"}
+    assert rules().guard([]).environment(requested, "p") == {"ROOST_COST": "ask", "X": "y"}
 
 
 def test_run_is_refused_if_terms_were_added_after_its_start() -> None:
@@ -72,8 +73,8 @@ def test_presence_announces_policies_within_a_bound() -> None:
         entry("settings = { a = 1 }"),
         entry("", "plain"),
     )
-    policies = announce_policies({name: current.guard([name]) for name in ("large", "m", "plain")})
-    state = ConnectionState().updated_with(DataMountsReported(0.0, ("m",), policies=policies))
+    terms = announce_terms(current, {name: [name] for name in ("large", "m", "plain")})
+    state = ConnectionState().updated_with(DataMountsReported(0.0, ("m",), terms))
     card = Presence(proplet_id="p", status=PresenceStatus.ONLINE, boot_id="b")
     presence = Presence.decode(state.fill_presence(card).encode())
     assert (presence.policies.keys(), presence.policies["large"]) == ({"large", "m"}, ())

@@ -2,7 +2,8 @@
 
 import pytest
 from roost.proplet.core.data_grants import InvalidRulesError, read_grants
-from roost.proplet.core.data_guard import MountRules, announce_policies
+from roost.proplet.core.mount_rules import MountRules
+from roost.proplet.core.terms_announcement import announce_terms
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.request import TaskSpec
 
@@ -17,7 +18,7 @@ def bind(names: str, user: str | None) -> None:
 
 def test_a_list_is_announced_without_any_other_term() -> None:
     rules = MountRules(read_grants("rules", f'{ENTRY}requesters = ["alice"]'.encode()))
-    [policy] = announce_policies({"m": rules.guard(["m"])})["m"]
+    [policy] = announce_terms(rules, {"m": ["m"]}).policies["m"]
     assert policy.requesters == ("alice",)
 
 

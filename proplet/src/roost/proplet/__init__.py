@@ -9,6 +9,7 @@ Exception hierarchy::
     ├── InputUnavailableError     an input could not be fetched
     ├── UnknownMountError         a task names a data mount that this device does not have
     ├── DataRefusedError          the device owner does not allow the access
+    │   ├── MissingConsentError   the terms do not cover the task, but the owner could approve it
     │   ├── ProgramRefusedError   the program refused the task on the owner's behalf
     │   ├── ConsentNeededError    the task waits for the owner's approval
     │   ├── ConsentWithdrawnError the owner withdrew or rejected that consent

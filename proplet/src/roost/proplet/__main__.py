@@ -35,6 +35,8 @@ with gc_paused_for_imports():
     from roost.chassis.version import roost_version
     from roost.proplet.adapters.activity import ActivityRecorder
     from roost.proplet.adapters.allowlist_watcher import ProgramAllowlistWatcher
+    from roost.proplet.adapters.data.consent_refusals import ConsentRefusals
+    from roost.proplet.adapters.data.kept_services import KeptServices
     from roost.proplet.adapters.data.mounts import Mounts, find_mounts
     from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
     from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
@@ -104,6 +106,7 @@ with gc_paused_for_imports():
     from roost.proplet.machine_probe import probe_machine
     from roost.proplet.runtimes.consent.coverage import find_coverage
     from roost.proplet.runtimes.consent.inbox import ConsentInbox, format_device_option
+    from roost.proplet.runtimes.consent.site_trust import is_site_trusted
     from roost.proplet.runtimes.consent.store import ConsentStore
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
@@ -189,10 +192,12 @@ def create_mounts(settings: PropletSettings) -> Mounts:
     """
     rules_path, folder = settings.mount_rules, settings.data_dir
     path = rules_path or (None if folder is None else folder / RULES_FILE_NAME)
+    is_trusted = partial(is_site_trusted, settings.state_dir, by_setting=settings.trust_site)
     return Mounts(
         folder,
-        MountRulesFile(path, required=rules_path is not None),
+        MountRulesFile(path, required=rules_path is not None, is_trusted=is_trusted),
         PrivacyLedgerStore(settings.state_dir),
+        KeptServices(settings.state_dir),
     )
 
 
@@ -266,9 +271,12 @@ def build(
     )
     failed = FailedTasks(settings.state_dir / FAILED_DIR)
     states = ServiceStates(programs.folder, folders.root, context.clock, settings.keep_mb)
+    mounts.kept_services.adopt(states.list_running_guests)
+    refusals = ConsentRefusals(consents, lambda: mounts.rules.current().trusts_site)
 
     def sweep_services() -> None:
         states.sweep()
+        mounts.kept_services.retain(states.held_tasks())
         executor.followed_inputs.sweep()
         executor.streams.local.sweep_sessions(folders.root)
 
@@ -287,7 +295,8 @@ def build(
         record_use=activity.record,
         states=states,
         sidecars=SidecarSync(settings.data_dir),
-        readers=DatasetReaders(settings.data_dir),
+        readers=DatasetReaders(settings.data_dir, settings.state_dir),
+        explain_refusal=refusals.explain,
         inputs=InputFetcher(meter, lambda: failed.prune(limit=0) | cache.evict()),
         store_failure=failed.add,
     )
@@ -304,6 +313,7 @@ def build(
         egress_log.add,
         stored,
         programs.stays_loaded,
+        refusals.explain,
     )
     follow_ups = FollowUpRunner(
         executor, outputs, Handover(executor.followed_inputs, executor.stop).stop
@@ -348,6 +358,10 @@ def build(
     )
     executor.disk.on_shortage = sampler.sample
 
+    def review_rules() -> None:
+        executor.review_running()
+        sampler.poll_rules()
+
     def review_transfers() -> None:
         outputs.review_served()
         sampler.report_transfers()
@@ -372,7 +386,7 @@ def build(
         workers=2 * settings.slots + MAX_PREPARING + MAX_SERVICES + _SPARE_WORKERS,
         background=(
             sampler,
-            PeriodicTask(RULES_POLL_S, "rules", sampler.poll_rules),
+            PeriodicTask(RULES_POLL_S, "rules", review_rules),
             PeriodicTask(TRANSFER_REPORT_INTERVAL_S, "transfers", review_transfers),
             *(
                 [PeriodicTask(_POWER_POLL_S, "power", sampler.report_pause_change)]

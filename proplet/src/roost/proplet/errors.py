@@ -1,5 +1,6 @@
 """The proplet's exceptions. The package docstring shows their hierarchy."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import ClassVar
 
@@ -71,6 +72,27 @@ class DataRefusedError(PropletError):
     def __init__(self, detail: str, hint: str = DATA_REFUSED.cure) -> None:
         super().__init__(str(RejectedError(replace(DATA_REFUSED, cure=hint), detail)).rstrip())
         self.owner_message = detail
+
+
+class MissingConsentError(DataRefusedError):
+    """The terms do not cover a task, but the device's owner could approve it.
+
+    Args:
+        detail: A description of what was refused.
+        subjects: For each dataset that lacks consent, the purpose or image that needs it.
+        hint: The fix on a device that does not ask its owner.
+        settings: The conditions that the task needs loosened, or None.
+    """
+
+    def __init__(
+        self,
+        detail: str,
+        subjects: Mapping[str, str],
+        hint: str = DATA_REFUSED.cure,
+        settings: Mapping[str, int] | None = None,
+    ) -> None:
+        super().__init__(detail, hint)
+        self.subjects, self.settings = subjects, settings
 
 
 class ProgramRefusedError(DataRefusedError):

@@ -89,6 +89,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="whether programs may use random seeds that the server can compute, to "
         "reproduce a simulation; `roost up` sets it, except with --upstream",
     )
+    trust_site: bool = Field(
+        default=False,
+        description="whether any program may read the datasets that have no terms of their own; "
+        "`roost up` and the Compose files set it, and `roost device trust` overrides it",
+    )
     slowdown: float = Field(
         default=1.0,
         ge=1,

@@ -1,4 +1,4 @@
-"""Loading of the catalog of purposes that the installed release ships (GUEST-070)."""
+"""Loading of the catalog of purposes that the installed release ships (GUEST-110)."""
 
 import tomllib
 from collections.abc import Iterator

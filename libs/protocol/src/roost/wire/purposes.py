@@ -1,4 +1,4 @@
-"""Purposes: the names under which an owner consents to a release's own guests (GUEST-070 ff.).
+"""Purposes: the names under which an owner consents to a release's own guests (GUEST-110 ff.).
 
 A name is opaque here. The catalog that ships with a release gives it its guests and its meaning.
 """

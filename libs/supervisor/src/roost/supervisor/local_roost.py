@@ -623,6 +623,7 @@ def _proplet_settings(state: StateDir, name: str, number: int, total: int) -> di
     return {
         "ROOST_PROPLET_ID": name,
         "ROOST_BUILT_IN": "true",
+        "ROOST_TRUST_SITE": "true",
         "ROOST_DATA_DIR": str(data),
         "ROOST_COMPILED_DIR": compiled or str(state.compiled),
         "ROOST_PROGRAMS": f"{state.programs_of(name)}:{state.programs}",

@@ -25,7 +25,10 @@ from roost.proplet.adapters.checkpoints import (
     remove_checkpoints,
 )
 from roost.proplet.adapters.data.budget_enforcement import PrivacyBudgetedProgram
+from roost.proplet.adapters.data.consent_refusals import ExplainRefusal, keep_refusal
+from roost.proplet.adapters.data.consent_watch import ConsentWatch
 from roost.proplet.adapters.data.mounts import Mounts, select_mounts
+from roost.proplet.adapters.data.private_cause import take_private_cause
 from roost.proplet.adapters.data.program_policy import compute_task_digest, raise_if_refused
 from roost.proplet.adapters.data.readers import DatasetReaders
 from roost.proplet.adapters.disk_space import DiskSpace
@@ -36,6 +39,7 @@ from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
 from roost.proplet.adapters.logs.egress_log import (
     EgressRecord,
     ignore_egress_record,
+    record_failure,
     record_refusal,
 )
 from roost.proplet.adapters.logs.input_summary import store_input_summary
@@ -62,6 +66,8 @@ from roost.proplet.core.followed_inputs import followed_digests
 from roost.proplet.errors import (
     DataRefusedError,
     DeadlineExceededError,
+    MissingConsentError,
+    ProgramRefusedError,
     PropletError,
     TaskStoppedError,
 )
@@ -72,7 +78,7 @@ from roost.proplet.runtimes.interface import RunnableImage, RunRequest, RuntimeR
 from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.outcome import AttemptOutcome
-from roost.protocol.task.owner_policy import PROVENANCE
+from roost.protocol.task.owner_policy import PROVENANCE, find_needed_purpose
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.protocol.task.runtimes import COMPILE_ONLY, PROGRAM_SCHEME
@@ -143,6 +149,7 @@ class Executor:
         grace_s: The grace period of services and streams, in seconds.
         sidecars: Updates the datasets that sidecars write.
         readers: Stops the runs that read a removed dataset.
+        explain_refusal: Returns the refusal to report, and may ask the owner for consent.
         record_use: Records a run for the owner's status while the returned context lasts.
     """
 
@@ -171,9 +178,11 @@ class Executor:
     grace_s: float = GRACE_S
     sidecars: SidecarSync = field(default_factory=lambda: SidecarSync(None))
     readers: DatasetReaders = field(default_factory=DatasetReaders)
+    explain_refusal: ExplainRefusal = keep_refusal
     record_use: Callable[[DataUse, Callable[[], bool]], AbstractContextManager[object]] = (
         lambda *_: nullcontext()
     )
+    _consents: ConsentWatch = field(default_factory=ConsentWatch)
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Condition = field(default_factory=threading.Condition)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -233,6 +242,10 @@ class Executor:
             for key in self._wrapped:
                 self._running[key].stop()
             self._lock.wait_for(lambda: not self._wrapped, timeout_s)
+
+    def review_running(self) -> None:
+        """Stop the runs that their datasets' current terms no longer allow."""
+        self._consents.review(self.mounts.stamp)
 
     def defer(self, effect: PutOff) -> None:
         """Cancel the fetching of a task attempt's image and inputs, unless it has finished."""
@@ -324,23 +337,27 @@ class Executor:
             failed = self._failed(effect, error)
             shortage = self._shortage(effect, failed, error)
             return None if failed is None else _Ended(failed, None, shortage)
-        redact = ready.guard.redact
+        redact, is_refused = ready.guard.redact, False
         cause: Exception | None = None
         try:
             with (
                 self.readers.reading(ready.run.mounts, stopper),
+                self._watch_consent(effect, ready, stopper),
                 nullcontext() if effect.spec.is_service else self._slot(stopper),
             ):
                 outcome = self._compile_and_run(effect, ready, stopper)
         except ResumableKillError:
             raise
         except DataRefusedError as error:  # its message does not depend on the data
-            outcome = self._failed(effect, error, program=ready.runnable.identity)
-            redact, cause = DataGuard().redact, error
+            refusal = _name_needed_purpose(error, ready.guard)
+            outcome = self._failed(effect, refusal, program=ready.runnable.identity)
+            redact, cause, is_refused = DataGuard().redact, error, True
         except Exception as error:  # noqa: BLE001 - as above
             outcome = self._failed(effect, error, quiet=ready.guard.withholds_details)
             cause = error
         shortage = self._shortage(effect, outcome, cause)
+        if outcome is not None and outcome.reason is not None and not is_refused:
+            self._record_private_cause(effect, ready, outcome)
         if not effect.spec.is_service:  # a service may start again without a network
             if outcome is not None and outcome.reason is not None:
                 with suppress(OSError, ValueError):  # A replay is optional; the report is not.
@@ -354,6 +371,32 @@ class Executor:
             return None
         outcome = self._record_tails(effect, ready, redact(outcome))
         return _Ended(outcome, ready.access, shortage, is_charged=ready.charged.is_set())
+
+    def _watch_consent(
+        self, effect: Execute, ready: "_Ready", stopper: Stopper
+    ) -> AbstractContextManager[None]:
+        """Let `review_running` stop a run, if it reads a dataset."""
+        spec, service = effect.spec, _service_id(effect)
+
+        def authorize() -> None:
+            guard = self.mounts.guard(ready.access.mounts, self.mounts.find(), service)
+            if guard.broken is None:  # A typing error in the file must not end the work of hours.
+                guard = guard.admit_task(ready.runnable.identity, spec).bind(spec)
+                guard.require_purposes_of(ready.guard)
+                guard.check(_output_topics(spec))
+
+        return self._consents.watching(stopper, authorize) if ready.access.mounts else nullcontext()
+
+    def _record_private_cause(
+        self, effect: Execute, ready: "_Ready", outcome: AttemptOutcome
+    ) -> None:
+        """Give the owner the part of a failure's cause that the requester does not get."""
+        cause = take_private_cause(ready.folder.out)
+        if not cause and ready.guard.withholds_details:
+            cause = ": ".join(filter(None, (outcome.message, outcome.stderr_tail.strip())))
+        if cause:
+            program = ready.runnable.identity
+            record_failure(self.record_egress, effect.task_id, effect.spec, program, cause)
 
     def _report_topic(self, effect: Execute) -> str:
         return REPORT.format(proplet_id=self.followers.proplet_id, task_id=effect.task_id)
@@ -426,6 +469,7 @@ class Executor:
         if isinstance(error, TaskStoppedError):
             return None
         if isinstance(error, DataRefusedError):
+            error = self.explain_refusal(effect.task_id, effect.spec, error)
             record_refusal(self.record_egress, effect.task_id, effect.spec, program, error)
         if isinstance(error, PropletError):
             return AttemptOutcome(error.reason, str(error), message_code=error.message_code)
@@ -454,7 +498,7 @@ class Executor:
         spec = effect.spec
         folder = self.folders.attempt(effect.task_id, effect.attempt)
         folder.root.mkdir(parents=True, exist_ok=True)
-        self._authorize(spec)  # reject a forbidden task before fetching anything
+        self._authorize(spec)  # reject a task without its datasets before fetching anything
         self.check_sums(spec.outputs, folder.root)
         runnable = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
         if interrupt.is_cancelled:  # its directory may have been removed; do not recreate it
@@ -474,7 +518,7 @@ class Executor:
             self.followed_inputs.provide(
                 effect.task_id, followed, folder.inputs, request.is_cancelled
             )
-        mounts, guard, access = self._authorize(spec, runnable)
+        mounts, guard, access = self._authorize(spec, runnable, _service_id(effect))
         if spec.stream is not None and spec.stream.uses_local_broker:
             self.streams.local.connect()
         proplet_id = self.followers.proplet_id
@@ -514,11 +558,11 @@ class Executor:
         return _Ready(runnable, run, guard, access, folder, left_s, len(killed_after))
 
     def _authorize(
-        self, spec: TaskSpec, runnable: RunnableImage | None = None
+        self, spec: TaskSpec, runnable: RunnableImage | None = None, service: str | None = None
     ) -> tuple[dict[str, Path], DataGuard, DataAccess]:
         """Check a task's permissions, and return its mounts, restrictions and readable data."""
         known = self.mounts.find()
-        if isinstance(runnable, Program):  # It would start without its data, and fail obscurely.
+        if runnable is not None:  # It would start without its data, and fail obscurely.
             self.readers.refuse_removed(runnable.mounts(spec.mounts))
         mounts = select_mounts(
             spec.mounts if runnable is None else runnable.mounts(spec.mounts), known
@@ -528,17 +572,21 @@ class Executor:
             # An earlier task of this program may have left data where this task can read it.
             earlier_mounts = self.mounts.restricted_mounts_for(runnable.identity)
             access = replace(access, mounts=tuple(sorted({*mounts, *earlier_mounts})))
-        guard = self.mounts.guard(access.mounts, known)
-        if runnable is not None:
-            guard = guard.admit(runnable.identity)
-            guard = self.streams.local.restrict(guard, spec.stream, runnable).bind(spec)
-        if isinstance(runnable, Guest) and runnable.http and guard.mounts:
+        guard = self.mounts.guard(access.mounts, known, service)
+        if runnable is None:
+            # An approval brings its own topics, so they count now only if nobody is asked.
+            guard.check(_output_topics(spec) if self.mounts.rules.current().trusts_site else ())
+            return mounts, guard, access
+        guard.check(())
+        guard = guard.admit_task(runnable.identity, spec)
+        guard = self.streams.local.restrict(guard, spec.stream, runnable).bind(spec)
+        has_http = isinstance(runnable, Guest) and runnable.http
+        if has_http and (protected := guard.find_mount_without_approval()):
             raise DataRefusedError(
-                f"a component with HTTP access may not read the protected '{min(guard.mounts)}'",
+                f"a component with HTTP access may not read the protected '{protected}'",
                 "Build it without wasi:http.",
             )
-        output_topics = [output.topic for output in spec.outputs]
-        guard.check(output_topics if spec.stream is None else [*output_topics, spec.stream.to])
+        guard.check(_output_topics(spec))
         return mounts, guard, replace(access, charged=tuple(guard.budgets), terms=guard.terms)
 
     def _compile_and_run(
@@ -564,7 +612,7 @@ class Executor:
 
         def is_still_allowed() -> bool:
             try:
-                guard = self._authorize(effect.spec, ready.runnable)[1]
+                guard = self._authorize(effect.spec, ready.runnable, _service_id(effect))[1]
             except (PropletError, OSError):
                 return False
             return ready.guard.withholds_details or not guard.withholds_details
@@ -755,6 +803,27 @@ class _Ready:
     def has_had_data(self) -> bool:
         """Return whether a started run got its data, which a privacy budget can still deny."""
         return not self.guard.budgets or self.charged.is_set()
+
+
+def _service_id(effect: Execute) -> str | None:
+    return effect.task_id if effect.spec.is_service else None
+
+
+def _output_topics(spec: TaskSpec) -> list[str]:
+    topics = [output.topic for output in spec.outputs]
+    return topics if spec.stream is None else [*topics, spec.stream.to]
+
+
+def _name_needed_purpose(error: DataRefusedError, guard: DataGuard) -> DataRefusedError:
+    """Replace a guest's refusal by one that names the purpose that the terms lack, if any."""
+    if isinstance(error, ProgramRefusedError) and (
+        name := find_needed_purpose(error.owner_message)
+    ):
+        try:
+            guard.require_purpose(name)
+        except MissingConsentError as missing:
+            return missing
+    return error
 
 
 def _describe_use(effect: Execute, ready: _Ready) -> DataUse:

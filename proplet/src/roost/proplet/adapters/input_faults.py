@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict
 from roost.proplet.adapters.sidecars import SIDECAR_SUFFIX
 from roost.proplet.adapters.streams.local_broker_file import read_declaration
 from roost.proplet.core.data_grants import InvalidRulesError
-from roost.proplet.core.data_guard import MountRules
+from roost.proplet.core.mount_rules import MountRules
 from roost.protocol.task.input_faults import MAX_INPUT_FAULTS, InputFault
 from roost.protocol.task.problem_codes import ProblemCode
 
@@ -49,7 +49,8 @@ def find_input_faults(
     listed = [*_read_sidecar_faults(data_dir)]
     is_down = BROKER_DOWN in listed if is_broker_down is None else is_broker_down
     # A fault depends on the readings, so it would bypass a secure sum or a privacy budget.
-    private = {None, *(grant.mount for grant in rules.grants if grant.sum_of or grant.budget)}
+    limited = {grant.mount for grant in rules.grants if grant.sum_of or grant.budget}
+    private = {None, *(limited & rules.with_own_terms)}
     may_report = broker.reports and rules.broken is None
     shared = [fault for fault in listed if may_report and fault.dataset not in private]
     return (*[BROKER_DOWN] * is_down, *shared)[:MAX_INPUT_FAULTS]

@@ -20,6 +20,7 @@ from roost.chassis.files import open_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.proplet.adapters.checkpoints import pass_checkpoints_on
+from roost.proplet.adapters.data.consent_refusals import ExplainRefusal, keep_refusal
 from roost.proplet.adapters.data.mounts import Mounts, mount_names
 from roost.proplet.adapters.logs.egress_log import (
     MAX_LISTED_DEVICES,
@@ -64,6 +65,7 @@ class OutputPublisher:
         sums: Masks outputs that may leave only as part of a secure sum.
         record_egress: Records data in the egress log before it leaves the device.
         stored: The record of large outputs on disk.
+        explain_refusal: Returns the refusal to report, which may name the owner's decision.
         stays_loaded: Returns whether an image is a program whose process outlives its tasks.
     """
 
@@ -76,6 +78,7 @@ class OutputPublisher:
     record_egress: Callable[[EgressRecord], None] = ignore_egress_record
     stored: StoredOutputs = field(default_factory=lambda: StoredOutputs(time.time))
     stays_loaded: Callable[[str], bool] = lambda _image: False
+    explain_refusal: ExplainRefusal = keep_refusal
 
     def send(self, effect: SendOutputs) -> Iterable[Any]:
         """Publish every output of an attempt: inline, or as a blob if it is large."""
@@ -88,6 +91,7 @@ class OutputPublisher:
                 self._send_output(effect, output, guard)
         except (DataRefusedError, SecureSumError) as error:
             if isinstance(error, DataRefusedError):
+                error = self.explain_refusal(effect.task_id, effect.spec, error)
                 program = _access(effect).image
                 record_refusal(self.record_egress, effect.task_id, effect.spec, program, error)
             message = (
@@ -95,7 +99,7 @@ class OutputPublisher:
                 if isinstance(error, InvalidSumValueError) and guard.sum_of
                 else str(error)
             )
-            refused = AttemptOutcome(error.reason, message)
+            refused = AttemptOutcome(error.reason, message, message_code=error.message_code)
         except PacketTooLargeError as error:
             refused = AttemptOutcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
         except BrokerRejectedError as error:
@@ -298,7 +302,7 @@ def _admit(guard: DataGuard, effect: SendOutputs) -> DataGuard:
         DataRefusedError: If they may not.
     """
     access = _access(effect)
-    guard = guard.admit(access.image).bind(effect.spec)
+    guard = guard.admit_task(access.image, effect.spec).bind(effect.spec)
     guard.require_budgets_charged(access.charged)
     guard.require_same_terms(access.terms)
     guard.check(output.topic for output in effect.spec.outputs)

@@ -16,6 +16,8 @@ from typing import Final
 from pydantic import BaseModel
 from roost.chassis.files import safe_filename, write_atomic
 from roost.chassis.logs import get_logger
+from roost.proplet.adapters.data.kept_services import KeptService
+from roost.proplet.core.data_grants import GrantOrigin
 from roost.proplet.core.data_guard import DataGuard
 from roost.proplet.errors import PropletError
 from roost.proplet.guest.persistent_storage import MAX_UNUSED_S
@@ -84,7 +86,7 @@ class ServiceStates:
         """
         self._root, self._tasks, self._clock, self._max_mb = root, tasks, clock, max_mb
         self._homes = root / HOMES_DIR
-        self._held_at_startup = self._held_tasks()
+        self._held_at_startup = self.held_tasks()
         self._lock = threading.Lock()
 
     def attach(
@@ -122,10 +124,23 @@ class ServiceStates:
         limit_mb = None if wanted.service in index.inherited else self._max_mb
         return replace(run, state=self._homes / wanted.folder, state_mb=limit_mb)
 
+    def list_running_guests(self) -> list[KeptService]:
+        """Return what each held service last read, if it ran a guest and not a program."""
+        with self._lock, suppress(OSError, PropletError):
+            held = self.held_tasks()
+            current = {state.service: state for state in self._load().states}
+            return [
+                KeptService(service=service, dataset=dataset, image=state.program)
+                for service, state in current.items()
+                if service in held and not state.program.startswith("program:")
+                for dataset in state.data
+            ]
+        return []
+
     def sweep(self) -> None:
         """Delete the states that no service has used for 30 days, or that are too many."""
         with self._lock, suppress(OSError, PropletError):  # The next sweep tries again.
-            index, held, now = self._load(), self._held_tasks(), self._clock()
+            index, held, now = self._load(), self.held_tasks(), self._clock()
             if not index.states:
                 return
             current = {state.service: state for state in index.states if state.service in held}
@@ -161,7 +176,7 @@ class ServiceStates:
             return self._create(index, image.storage.find_latest(image.identity, run.mounts))
         # A program's first service shares its home with the program's other tasks (PROG-034).
         home = program_home(self._root, image.account, run.mounts)
-        folder, held = home.relative_to(self._homes).as_posix(), self._held_tasks()
+        folder, held = home.relative_to(self._homes).as_posix(), self.held_tasks()
         is_taken = any(state.folder == folder and state.service in held for state in index.states)
         reads_only_mounts = wanted.data == sorted(run.mounts)
         if not reads_only_mounts or (is_taken and wanted.service not in index.inherited):
@@ -179,7 +194,8 @@ class ServiceStates:
         create_copy(source, self._homes / folder)
         return folder
 
-    def _held_tasks(self) -> set[str]:
+    def held_tasks(self) -> set[str]:
+        """Return the ids of the tasks that the proplet holds, as file names."""
         return {path.name for path in self._tasks.glob("*")}
 
     def _load(self) -> _Index:
@@ -224,6 +240,8 @@ def _digest_permissions(image: Guest | Program, guard: DataGuard) -> str:
                 repr((mount, sorted(grant.topics), grant.reports, grant.settings_json))
                 for mount, grants in guard.mounts.items()
                 for grant in grants
+                # Any other grant admits an image without conditions, or for a purpose.
+                if grant.origin is GrantOrigin.OWNER
             }
         )
     ]

@@ -10,7 +10,7 @@ from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
-from roost.proplet.adapters.data.mounts import Mounts, find_policies, read_tags
+from roost.proplet.adapters.data.mounts import Mounts, read_tags
 from roost.proplet.adapters.device_info import sample_telemetry
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.events import DataMountsReported
@@ -103,11 +103,8 @@ class TelemetrySampler(PeriodicTask):
 
     def _poll_mounts(self) -> None:
         self._stamp = self._mounts.stamp()
-        rules = self._mounts.rules.current()
-        guarded, sums_of = tuple(sorted(rules.guarded)), tuple(rules.sums_of.items())
         found = self._mounts.find()
-        policies = find_policies(rules, found)
-        state = (tuple(found), guarded, sums_of, rules.readers, policies, read_tags(found))
+        state = (tuple(found), self._mounts.announce(found), read_tags(found))
         if state[0] != self._mount_names:  # `roost doctor` detects lost data from these lines.
             before, self._mount_names = ",".join(self._mount_names or ()), state[0]
             get_logger().info("mounts.found", mounts=",".join(state[0]), before=before)

@@ -71,6 +71,8 @@ class GrantOrigin(StrEnum):
     """The owner approved it beside the default terms."""
     TRUST = "trust"
     """The owner trusts the site."""
+    SERVICE = "service"
+    """A service read the dataset before the dataset had terms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +131,8 @@ class DataAccessGrant:
     def is_announced(self) -> bool:
         """Whether the entry has terms that belong in ``Presence.policies``."""
         has_terms = bool(self.settings_json or self.partners or self.numbers)
-        return has_terms or self.requesters is not None
+        is_approved_purpose = self.origin is GrantOrigin.APPROVAL and bool(self.purposes)
+        return has_terms or is_approved_purpose or self.requesters is not None
 
     def with_budget(self, budget: PrivacyBudgetLimit) -> "DataAccessGrant":
         """Return this grant restricted for a budget: no wildcard image and no reports."""

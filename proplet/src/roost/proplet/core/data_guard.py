@@ -7,29 +7,31 @@ from hashlib import sha256
 from roost.proplet.core.data_grants import (
     ANY,
     DataAccessGrant,
+    GrantOrigin,
     PrivacyBudgetLimit,
-    min_sum_size_by_program,
+    highest_levels,
     privacy_budgets_by_mount,
 )
-from roost.proplet.errors import DataRefusedError
+from roost.proplet.errors import DataRefusedError, MissingConsentError
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.owner_policy import (
     GUARDED_VARIABLE,
     ID_VARIABLE,
+    MIN_COUNT_SETTING,
     POLICY_VARIABLE,
+    PURPOSE_VARIABLE,
+    PURPOSES_VARIABLE,
     REPORTS_VARIABLE,
-    MountPolicy,
+    format_purposes,
 )
 from roost.protocol.task.privacy_budgets import COST_MODE_VARIABLE
 from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.request import TaskSpec
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.blob import BLOB_MANIFEST
+from roost.wire.purposes import PurposeCatalog
 from roost.wire.topic import matches
 
-MAX_READERS = 256
-MAX_POLICY_BYTES = 16_000
-"""The room for settings and partners in a presence, which must fit in an MQTT last will."""
 LOCAL_TOPICS = "$local"
 """The name under which a local broker's topics are guarded like a mount."""
 _BLOBS = BLOB_MANIFEST.template.partition("/")[0]
@@ -40,40 +42,142 @@ class DataGuard:
     """The restrictions that the owner's rules place on one task.
 
     Attributes:
-        mounts: The guarded mounts that the task reads, with the applicable grants for each.
+        mounts: The mounts that the task reads, with the applicable grants for each. A mount is
+            left out only if the owner's trust in the site lifts all its restrictions.
         broken: The error in the rules file that blocks all access, if the task reads any mount.
         summed: Whether one of the task's outputs leaves only as part of a secure sum.
+        catalog: The purposes of the installed release.
+        image: The image that `admit` narrowed the grants to; empty before that.
+        purpose: The one purpose to which the request limits that image, or None.
     """
 
     mounts: Mapping[str, tuple[DataAccessGrant, ...]] = field(default_factory=dict)
     broken: str | None = None
     summed: bool = False
+    catalog: PurposeCatalog = field(default_factory=PurposeCatalog)
+    image: str = ""
+    purpose: str | None = None
 
-    def admit(self, image: str) -> "DataGuard":
-        """Narrow these restrictions to the grants for a guest SHA-256 or ``program:NAME``.
+    @property
+    def grants(self) -> tuple[DataAccessGrant, ...]:
+        """The applicable grants of all mounts."""
+        return tuple(grant for grants in self.mounts.values() for grant in grants)
+
+    def admit(
+        self, image: str, *, is_program: bool = False, purpose: str | None = None
+    ) -> "DataGuard":
+        """Narrow these restrictions to the grants for one image.
+
+        Args:
+            image: The SHA-256 of a guest or a project, or ``program:NAME``.
+            is_program: Whether the image is a program or a project that the owner allowed.
+            purpose: The one purpose to which the request limits its guest, or None.
 
         Raises:
-            DataRefusedError: If the image may not read one of the mounts.
+            MissingConsentError: If the image may not read one of the mounts.
         """
+        served = {each.name for each in self.catalog.served_by(image)}
+        purpose = purpose if purpose in served else None
         matching = {
-            name: tuple(grant for grant in grants if grant.admits(image))
+            name: _select_grants(grants, image, purpose, is_program=is_program)
             for name, grants in self.mounts.items()
         }
-        for name, grants in matching.items():
-            if not grants:
-                reader = (
-                    image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
-                )
-                detail = f"dataset '{name}' may not be read by {reader}"
-                sum_size = max((grant.sum_of or 0 for grant in self.mounts[name]), default=0)
-                if sum_size:  # the usual hint would expose data that may leave only in sums
-                    raise DataRefusedError(
-                        detail,
-                        "Ask the device's owner to allow it for secure sums only: `roost data "
-                        f"allow --sum-of {sum_size}`.",
-                    )
-                raise DataRefusedError(detail)
-        return replace(self, mounts=matching)
+        if refused := [name for name, grants in matching.items() if not grants]:
+            raise self._image_refusal(refused, image, purpose)
+        admitted = replace(self, mounts=matching, image=image, purpose=purpose)
+        if purpose is not None:
+            admitted.require_purpose(purpose, level=1)
+        return admitted
+
+    def admit_task(self, image: str, spec: TaskSpec) -> "DataGuard":
+        """Narrow these restrictions to the image that a task's reference resolved to."""
+        is_program = spec.image.startswith(PROGRAM_SCHEME)
+        return self.admit(image, is_program=is_program, purpose=spec.env.get(PURPOSE_VARIABLE))
+
+    def _image_refusal(
+        self, refused: list[str], image: str, purpose: str | None
+    ) -> MissingConsentError:
+        reader = image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
+        purpose = purpose or next((each.name for each in self.catalog.served_by(image)), None)
+        # A dataset that has the purpose can still lack the consent to an earlier guest.
+        subjects = {
+            name: reader_name(image)
+            if purpose is None or purpose in highest_levels(self.mounts[name])
+            else purpose
+            for name in refused
+        }
+        if subjects[refused[0]] == purpose:
+            reader = f"{reader} ({self.catalog[purpose].title})"
+        detail = f"dataset '{refused[0]}' may not be read by {reader}"
+        own = (grant for grant in self.mounts[refused[0]] if grant.origin is GrantOrigin.OWNER)
+        if sum_size := max((grant.sum_of or 0 for grant in own), default=0):
+            # The usual hint would expose data that may leave only in sums.
+            hint = (
+                "Ask the device's owner to allow it for secure sums only: `roost data "
+                f"allow --sum-of {sum_size}`."
+            )
+            return MissingConsentError(detail, subjects, hint)
+        return MissingConsentError(detail, subjects)
+
+    def _levels_by_mount(self) -> dict[str, dict[str, int]]:
+        """Return the purposes' levels on each mount that admits the guest only for purposes."""
+        return {
+            name: highest_levels(grants)
+            for name, grants in self.mounts.items()
+            if all(grant.purposes for grant in grants)
+        }
+
+    @property
+    def purposes(self) -> dict[str, int] | None:
+        """The levels of the purposes that all mounts allow, or None if purposes do not limit."""
+        by_mount = [*self._levels_by_mount().values()]
+        if not by_mount:
+            return None
+        return {
+            name: min(levels[name] for levels in by_mount)
+            for name in by_mount[0]
+            if self.purpose in (None, name) and all(name in levels for levels in by_mount)
+        }
+
+    def require_purpose(self, name: str, level: int | None = None) -> None:
+        """Check that all mounts allow a purpose of the guest, by default at its current level.
+
+        Raises:
+            MissingConsentError: If a mount that admits the guest only for purposes does not.
+        """
+        purpose = next((p for p in self.catalog.served_by(self.image) if p.name == name), None)
+        if purpose is None:
+            return
+        by_mount = self._levels_by_mount()
+        lacking = [m for m in by_mount if by_mount[m].get(name, 0) < (level or purpose.level)]
+        if lacking:
+            is_outdated = name in by_mount[lacking[0]]
+            what = f"what this release adds to {purpose.title}" if is_outdated else purpose.title
+            raise MissingConsentError(
+                f"the terms of dataset '{lacking[0]}' do not include {what}",
+                dict.fromkeys(lacking, name),
+            )
+
+    def require_purposes_of(self, earlier: "DataGuard") -> None:
+        """Check that the terms still include every purpose that a running guest was given.
+
+        Raises:
+            DataRefusedError: If they do not.
+        """
+        for name, level in (earlier.purposes or {}).items():
+            self.require_purpose(name, level)
+        if earlier.purposes is None and self.purposes is not None:
+            raise DataRefusedError(
+                "the owner's terms changed after this task started", "Submit the task again."
+            )
+
+    def find_mount_without_approval(self) -> str | None:
+        """Return a mount on which the image may only run as a plain command, or None.
+
+        An image may also use HTTP and guest options if its owner approved it beside the default
+        terms, because such an approval has no conditions that those could bypass.
+        """
+        return next((name for name in self.mounts if not _is_approved(self.mounts[name])), None)
 
     def check(self, topics: Iterable[str]) -> None:
         """Check that the owner's data access rules let the task publish to all of ``topics``.
@@ -95,33 +199,27 @@ class DataGuard:
     @property
     def sum_of(self) -> int:
         """The minimum number of devices in the task's secure sum, or 0 if no sum is required."""
-        sizes = (grant.sum_of or 0 for grants in self.mounts.values() for grant in grants)
-        return max(sizes, default=0)
+        return max((grant.sum_of or 0 for grant in self.grants), default=0)
 
     @property
     def required_lengths(self) -> frozenset[int]:
         """The lengths that the task's secure sum contribution must all match. Empty if none."""
-        counts = (grant.numbers for grants in self.mounts.values() for grant in grants)
-        return frozenset(count for count in counts if count is not None)
+        return frozenset(grant.numbers for grant in self.grants if grant.numbers is not None)
 
     @property
     def budgets(self) -> dict[str, PrivacyBudgetLimit]:
         """The privacy budgets that the task is charged to, by mount."""
-        return privacy_budgets_by_mount(
-            grant for grants in self.mounts.values() for grant in grants
-        )
+        return privacy_budgets_by_mount(self.grants)
 
     @property
     def partners(self) -> tuple[str, ...]:
         """The devices that must be in the task's secure sum, as ``NAME:FINGERPRINT``."""
-        grants = (grant for grants in self.mounts.values() for grant in grants)
-        return tuple(sorted({partner for grant in grants for partner in grant.partners}))
+        return tuple(sorted({partner for grant in self.grants for partner in grant.partners}))
 
     @property
     def _policy(self) -> str | None:
         """The settings of all applicable entries as a JSON list, or None if there are none."""
-        settings = (grant.settings_json for grants in self.mounts.values() for grant in grants)
-        elements = ",".join(filter(None, settings))
+        elements = ",".join(filter(None, (grant.program_settings_json for grant in self.grants)))
         return f"[{elements}]" if elements else None
 
     @property
@@ -132,10 +230,16 @@ class DataGuard:
 
     def environment(self, requested: Mapping[str, str], proplet_id: str) -> dict[str, str]:
         """Return a program's environment, in which no request sets the variables it trusts."""
-        reserved = {POLICY_VARIABLE, *([COST_MODE_VARIABLE] if self.mounts else [])}
+        reserved = {
+            POLICY_VARIABLE,
+            PURPOSES_VARIABLE,
+            *([COST_MODE_VARIABLE] if self.mounts else []),
+        }
         env = {name: value for name, value in requested.items() if name not in reserved}
         if self.mounts:
             env[GUARDED_VARIABLE] = str(len(self.mounts))
+        if (purposes := self.purposes) is not None:
+            env[PURPOSES_VARIABLE] = format_purposes(purposes)
         if not self.allows_reports:
             env[REPORTS_VARIABLE] = "0"
         if (policy := self._policy) is None:
@@ -177,7 +281,7 @@ class DataGuard:
                 on budgeted data is a stream, is a service or has no outputs, or if the owner does
                 not allow its requester.
         """
-        for grant in (grant for grants in self.mounts.values() for grant in grants):
+        for grant in self.grants:
             if grant.requesters is not None and spec.requested_by not in grant.requesters:
                 raise DataRefusedError(
                     f"dataset '{grant.mount}' does not accept requests from "
@@ -186,7 +290,8 @@ class DataGuard:
                     "name to the policy's requesters.",
                 )
         for name, grants in self.mounts.items():
-            if spec.has_guest_options and not any(ANY in grant.images for grant in grants):
+            admits_any = any(ANY in grant.images for grant in grants)
+            if spec.has_guest_options and not (admits_any or _is_approved(grants)):
                 raise DataRefusedError(
                     f"'{name}' is protected, and its owner approved this guest only as a command",
                     "Submit the task without --invoke and --writable-root.",
@@ -209,7 +314,36 @@ class DataGuard:
                 f"least {self.sum_of} devices; submit the task with --sum-of {self.sum_of}",
                 hint="",
             )
+        self._require_thresholds(spec)
         return replace(self, summed=spec.is_summed)
+
+    def _require_thresholds(self, spec: TaskSpec) -> None:
+        """Check the pooled thresholds of a task's secure sums (GUEST-113)."""
+        sums = [output.sum for output in spec.outputs if output.sum is not None]
+        if not sums:
+            return
+        lowest = min(each.thresholds.min_count if each.thresholds else 1 for each in sums)
+        unmet = [
+            grant
+            for grant in self.grants
+            if (grant.min_count or 0) > lowest
+            and grant.budget is None  # Its noise replaces the thresholds.
+            and not self._is_for_other_purpose(grant)
+        ]
+        if unmet:
+            least = max(grant.min_count or 0 for grant in unmet)
+            raise MissingConsentError(
+                f"results from dataset '{unmet[0].mount}' may leave this device only in a secure "
+                f"sum whose pooled threshold is at least {least}",
+                {grant.mount: grant.purposes[0].name for grant in unmet},
+                f"Submit the request with --min-count {least}.",
+                {MIN_COUNT_SETTING: lowest},
+            )
+
+    def _is_for_other_purpose(self, grant: DataAccessGrant) -> bool:
+        """Return whether the guest is certain to refuse what a grant's purposes cover."""
+        is_limited = self.purpose is not None and self.purposes is not None
+        return is_limited and self.image not in grant.peers and not grant.serves(self.purpose)
 
     @property
     def withholds_details(self) -> bool:
@@ -237,12 +371,12 @@ class DataGuard:
         if self.budgets:
             message = (
                 f"details withheld, because dataset '{min(self.budgets)}' has a privacy budget; "
-                "run the program manually on the device to see them"
+                "the device's owner can see them with `roost data sent`"
             )
         elif self.summed:
             message = (
                 "details withheld, because the task's results may leave this device only in a "
-                "secure sum; run the program manually on the device to see them"
+                "secure sum; the device's owner can see them with `roost data sent`"
             )
             if outcome.reason is FailureReason.OUTPUT_MISSING:  # the reason code reveals this
                 message = "the program exited successfully but printed no number"
@@ -258,108 +392,27 @@ class DataGuard:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class MountRules:
-    """The current contents of the owner's mount rules file.
+def _select_grants(
+    grants: tuple[DataAccessGrant, ...], image: str, purpose: str | None, *, is_program: bool
+) -> tuple[DataAccessGrant, ...]:
+    """Return the grants of one mount that bind an image.
 
-    Attributes:
-        grants: The entries.
-        closed: Mounts that were guarded earlier in this process but are no longer listed.
-        broken: The reason the file cannot be read, or None if it can.
+    Beside the default terms, each approval stands alone, so a request that is limited to an
+    approved purpose is not bound by the conditions of another one (GUEST-115).
     """
-
-    grants: tuple[DataAccessGrant, ...] = ()
-    closed: frozenset[str] = frozenset()
-    broken: str | None = None
-
-    @property
-    def guarded(self) -> frozenset[str]:
-        """The names of the data mounts to which the device owner restricts access."""
-        return self.closed | {grant.mount for grant in self.grants}
-
-    def reloaded(self, grants: tuple[DataAccessGrant, ...]) -> "MountRules":
-        """Return the access rules after a reload. A mount dropped from the file stays closed."""
-        shut = self.guarded - {grant.mount for grant in grants}
-        return MountRules(grants, shut)
-
-    @property
-    def sums_of(self) -> dict[str, int]:
-        """The mounts that release only secure sums, each with its strictest minimum size."""
-        by_mount = {
-            name: min_sum_size_by_program(self.grants, name) for name in sorted(self.guarded)
-        }
-        return {
-            name: max(programs.values())
-            for name, programs in by_mount.items()
-            if programs and all(programs.values())
-        }
-
-    @property
-    def readers(self) -> dict[str, dict[str, int]]:
-        """The images allowed to read each guarded mount, in the form of ``Presence.readers``.
-
-        Mounts that would take the total above ``MAX_READERS`` are omitted, to bound the presence.
-        """
-        readers, room = dict[str, dict[str, int]](), MAX_READERS
-        for mount in sorted(self.guarded):
-            sizes = min_sum_size_by_program(self.grants, mount)
-            if len(sizes) <= room:
-                readers[mount] = {_reader_name(image): size for image, size in sizes.items()}
-                room -= len(sizes)
-        return readers
-
-    def restricted_mounts_for(self, image: str) -> frozenset[str]:
-        """Return the mounts that limit a program by secure sums, a privacy budget or settings."""
-        return frozenset(
-            grant.mount
-            for grant in self.grants
-            if grant.sum_of or grant.budget or grant.settings_json or grant.requesters
-            if image in grant.images
-        )
-
-    def with_error(self, why: str) -> "MountRules":
-        """Return the rules marked as unreadable, keeping the previous grants."""
-        return replace(self, broken=why)
-
-    def guard(self, mounts: Iterable[str]) -> DataGuard:
-        """Return the restrictions for a task that reads ``mounts``, which must include aliases."""
-        names = sorted(set(mounts))
-        grants = {
-            name: tuple(grant for grant in self.grants if grant.mount == name)
-            for name in names
-            if name in self.guarded
-        }
-        return DataGuard(grants, self.broken if names else None)
+    admitting = tuple(grant for grant in grants if grant.admits(image, is_program=is_program))
+    approvals = tuple(
+        g for g in admitting if g.origin is GrantOrigin.APPROVAL and g.serves(purpose)
+    )
+    return approvals or admitting
 
 
-def announce_policies(guards: Mapping[str, DataGuard]) -> dict[str, tuple[MountPolicy, ...]]:
-    """Return ``Presence.policies``, given the restrictions of a task that reads each mount.
-
-    A mount that would take the total above ``MAX_POLICY_BYTES`` gets an empty list.
-    """
-    announced, room = dict[str, tuple[MountPolicy, ...]](), MAX_POLICY_BYTES
-    for mount, guard in guards.items():
-        policies = tuple(
-            MountPolicy(
-                images=tuple(sorted(map(_reader_name, grant.images))),
-                settings=grant.settings,
-                partners=grant.partners,
-                numbers=grant.numbers,
-                requesters=grant.requesters,
-            )
-            for grants in guard.mounts.values()
-            for grant in grants
-            if grant.is_announced
-        )
-        size = sum(len(policy.model_dump_json().encode()) for policy in policies)
-        if size > room:
-            announced[mount] = ()
-        elif policies:
-            announced[mount], room = policies, room - size
-    return announced
+def _is_approved(grants: Iterable[DataAccessGrant]) -> bool:
+    return all(grant.origin is not GrantOrigin.OWNER and not grant.purposes for grant in grants)
 
 
-def _reader_name(image: str) -> str:
+def reader_name(image: str) -> str:
+    """Return an image as a presence or a request for consent names it."""
     return image if image == ANY or image.startswith(PROGRAM_SCHEME) else f"sha256:{image}"
 
 

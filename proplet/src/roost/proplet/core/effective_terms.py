@@ -1,4 +1,4 @@
-"""The grants in force on a dataset, from its owner's entries, purposes and trust (GUEST-070 ff.).
+"""The grants in force on a dataset, from its owner's entries, purposes and trust (GUEST-110 ff.).
 
 The proplet, its presence and every display of a dataset's terms use `effective_terms`.
 """

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from roost.agent.events import AttemptEvent, Trigger
+from roost.proplet.core.terms_announcement import TermsAnnouncement
 from roost.protocol.task.consent import ConsentStatus
-from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.secure_sum.sums import DeviceKeys
@@ -35,19 +35,13 @@ class DataMountsReported:
     Attributes:
         at: The time of the event.
         mounts: The names of all mounts.
-        guarded: The names of the mounts with restricted access.
-        sums_of: The mounts that release only sums, each with its minimum number of devices.
-        readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
-        policies: The settings and partners of each mount, as in ``Presence.policies``.
+        terms: The mounts' terms, as the presence describes them.
         mount_tags: The tag of each mount that has one.
     """
 
     at: float
     mounts: tuple[str, ...]
-    guarded: tuple[str, ...] = ()
-    sums_of: tuple[tuple[str, int], ...] = ()
-    readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
-    policies: Mapping[str, tuple[MountPolicy, ...]] = field(default_factory=dict)
+    terms: TermsAnnouncement = field(default_factory=TermsAnnouncement)
     mount_tags: Mapping[str, str] = field(default_factory=dict)
 
 

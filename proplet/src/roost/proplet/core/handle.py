@@ -46,7 +46,7 @@ from roost.proplet.core.events import (
 from roost.proplet.core.followed_inputs import stop_attempt
 from roost.proplet.core.lifecycle import LIFE, is_awaiting_files, report_preparing
 from roost.proplet.core.migrations import MIGRATIONS, TASK
-from roost.proplet.core.service_restarts import describe_started, is_service
+from roost.proplet.core.service_restarts import describe_started, is_service, retry_refused
 from roost.proplet.core.state_changes import DRAINING, LINK, OPEN, STARTED, Changes
 from roost.proplet.core.states import Draining
 from roost.protocol.task import topics
@@ -128,6 +128,7 @@ class PropletCore:
                 changes.link = replace(changes.link, presence=None)
             case DataMountsReported() | PrivacyBudgetsReported() | AllowedProgramsReported():
                 changes.link = changes.link.updated_with(event)
+                changes.emit(*retry_refused(changes.open_tasks().values(), event.at))
             case SharedStreamsChanged(tasks=tasks):
                 changes.link = replace(changes.link, sharing=tasks)
             case TimerFired():

@@ -1,7 +1,7 @@
 """Long-running tasks (services), which are restarted with exponential backoff when they exit."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -14,7 +14,12 @@ from roost.proplet.core.events import FirstMessageHandled, HealthChecked
 from roost.protocol.task.input_faults import LOCAL_BROKER_UNREACHABLE
 from roost.protocol.task.presence import StartedService
 from roost.protocol.task.report import FailureReason
-from roost.protocol.task.services.health import Health, ServiceStatus, restart_message
+from roost.protocol.task.services.health import (
+    Health,
+    ServiceStatus,
+    restart_message,
+    strip_restart_prefix,
+)
 from roost.wire.backoff import backoff
 
 INITIAL_BACKOFF_S: Final = 1.0
@@ -147,6 +152,16 @@ def _record_handled(
         return TransitionResult(held)
     status = held.service.model_copy(update={"has_handled": True})
     return report_running(replace(held, service=status), event, me)
+
+
+def retry_refused(tasks: Iterable[HeldTask], at: float) -> list[SetTimer]:
+    """End the backoff of the services that the owner's terms refused, after the terms changed."""
+    return [
+        SetTimer(held.timer_key(RETRY_TIMER), at)
+        for held in tasks
+        if held.resting
+        and strip_restart_prefix(held.said or "").partition(":")[0] == FailureReason.DATA_REFUSED
+    ]
 
 
 def end_backoff(held: HeldTask, _event: RetryDue, _me: AgentIdentity) -> TransitionResult:

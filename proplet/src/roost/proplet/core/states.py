@@ -1,15 +1,15 @@
 """The proplet's state other than its tasks."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 
 from roost.proplet.core.events import (
     AllowedProgramsReported,
     DataMountsReported,
     PrivacyBudgetsReported,
 )
+from roost.proplet.core.terms_announcement import TermsAnnouncement
 from roost.protocol.task.consent import ConsentStatus
-from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
@@ -23,10 +23,7 @@ class ConnectionState:
     Attributes:
         connected: Whether the broker is connected.
         mounts: The names of the data mounts.
-        guarded: The names of the mounts with restricted access.
-        sums_of: The mounts that release only sums, each with its minimum number of devices.
-        readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
-        policies: The settings and partners of each mount, as in ``Presence.policies``.
+        terms: The mounts' terms, as the presence describes them.
         mount_tags: The tag of each mount that has one.
         budgets: Pairs of mount name and budget.
         programs: The names of the owner-approved programs.
@@ -43,10 +40,7 @@ class ConnectionState:
 
     connected: bool = False
     mounts: tuple[str, ...] = ()
-    guarded: tuple[str, ...] = ()
-    sums_of: tuple[tuple[str, int], ...] = ()
-    readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
-    policies: Mapping[str, tuple[MountPolicy, ...]] = field(default_factory=dict)
+    terms: TermsAnnouncement = field(default_factory=TermsAnnouncement)
     mount_tags: Mapping[str, str] = field(default_factory=dict)
     budgets: tuple[tuple[str, Budget], ...] = ()
     programs: tuple[str, ...] = ()
@@ -66,13 +60,7 @@ class ConnectionState:
         """Return a copy updated with newly reported mounts, budgets or programs."""
         if isinstance(event, DataMountsReported):
             return replace(
-                self,
-                mounts=event.mounts,
-                guarded=event.guarded,
-                sums_of=event.sums_of,
-                readers=event.readers,
-                policies=event.policies,
-                mount_tags=event.mount_tags,
+                self, mounts=event.mounts, terms=event.terms, mount_tags=event.mount_tags
             )
         if isinstance(event, PrivacyBudgetsReported):
             return replace(self, budgets=event.budgets)
@@ -88,12 +76,9 @@ class ConnectionState:
     def fill_presence(self, card: Presence) -> Presence:
         """Return a presence message with the current mounts, budgets and programs filled in."""
         runtimes = tuple(dict.fromkeys((*card.runtimes, *self.runtimes)))
-        fields = {
+        current = {
             "mounts": self.mounts,
-            "guarded": self.guarded,
-            "sums_of": dict(self.sums_of),
-            "readers": self.readers or None,
-            "policies": self.policies or None,
+            **{each.name: getattr(self.terms, each.name) for each in fields(self.terms)},
             "mount_tags": self.mount_tags or None,
             "budgets": dict(self.budgets),
             "programs": self.programs,
@@ -102,7 +87,7 @@ class ConnectionState:
             "program_memory_mb": dict(self.memory_limits) or card.program_memory_mb,
             "runtimes": runtimes,
         }
-        return card.model_copy(update=fields)
+        return card.model_copy(update=current)
 
 
 @dataclass(frozen=True, slots=True)

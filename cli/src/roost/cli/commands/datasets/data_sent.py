@@ -70,7 +70,8 @@ def sent(
     """Show the egress log: what programs sent or were refused.
 
     Each entry gives the time, who requested the task, the topic and the devices in its secure sum,
-    if any, but not the content. A refusal gives its reason. A statistical analysis is one line,
+    if any, but not the content. A refusal gives its reason, and a failure the part of its cause
+    that the requester did not get. A statistical analysis is one line,
     with the columns, filter and formula that the device evaluated. So is a fit of boosted trees,
     with its number of messages, their size and the time of the last. Each proplet retains the last
     2 MB of the log, a few thousand messages. Gaps are reported.
@@ -214,7 +215,7 @@ def _describe_requester(name: str | None) -> str:
 
 def _describe(record: "EgressRecord") -> str:
     if record.reason is not None:
-        return f"refused: {record.reason}"
+        return f"{record.verdict}: {record.reason}"
     size = "" if record.bytes is None else f", {record.bytes} bytes,"
     if record.until is not None:
         size = f", {_describe_totals([(record.until, record)])},"

@@ -17,13 +17,13 @@ GUARDED_VARIABLE: Final = "ROOST_GUARDED"
 REPORTS_VARIABLE: Final = "ROOST_REPORTS"
 """Environment variable that is "0" if the owner allows only results to leave the device."""
 PURPOSES_VARIABLE: Final = "ROOST_PURPOSES"
-"""Environment variable with the purposes that admitted a guest, as `NAME:LEVEL,…` (GUEST-074)."""
+"""Environment variable with the purposes that admitted a guest, as `NAME:LEVEL,…` (GUEST-114)."""
 PURPOSE_VARIABLE: Final = "ROOST_PURPOSE"
-"""Environment variable with which a request limits its guest to one purpose (GUEST-075)."""
+"""Environment variable with which a request limits its guest to one purpose (GUEST-115)."""
 MIN_COUNT_SETTING: Final = "min_count"
 """The setting with the lowest pooled threshold of a secure sum, which the proplet enforces."""
 PRIVATE_CAUSE_FILE: Final = "private-cause"
-"""The output in which a failing program gives its whole cause, for the owner alone (GUEST-078)."""
+"""The output in which a failing program gives its whole cause, for the owner alone (GUEST-118)."""
 ANY_PROGRAM: Final = "program:*"
 """The reader that stands for every program and project that the owner has allowed."""
 PROVENANCE: Final = "provenance"
@@ -52,7 +52,7 @@ def format_purposes(levels: Mapping[str, int]) -> str:
 
 
 def find_needed_purpose(refusal: str) -> str | None:
-    """Return the purpose that a guest's refusal names as `[needs NAME]`, or None (GUEST-074)."""
+    """Return the purpose that a guest's refusal names as `[needs NAME]`, or None (GUEST-114)."""
     match = _NEEDS.search(refusal.rstrip())
     return None if match is None else match[1]
 

@@ -338,12 +338,12 @@ class Presence(Message):
         """Return whether a mount's terms include a purpose.
 
         Returns:
-            None if that is unknown, because the proplet is of a release without purposes, or
+            None if that is unknown, because the proplet does not announce the purposes, or
             because its owner's entries admit any guest, whose settings then decide.
         """
         if mount not in self.guarded or name in self.purposes_of(mount):
             return True
-        is_unknown = self.purposes is None and not self.has_default_terms(mount)
+        is_unknown = mount not in (self.purposes or ()) and not self.has_default_terms(mount)
         return None if is_unknown or ANY_READER in (self.readers_of(mount) or ()) else False
 
     def may_read(self, mount: str, image: str) -> bool | None:
@@ -375,7 +375,7 @@ class Presence(Message):
         return next((i for i in listed if self.may_read(mount, i) is not False), listed[0])
 
     def _approvals_for(self, mount: str, purpose: str | None) -> tuple[MountPolicy, ...]:
-        """Return the approvals that alone bind a request for a purpose, if any (GUEST-075)."""
+        """Return the approvals that alone bind a request for a purpose, if any (GUEST-115)."""
         policies = (self.policies or {}).get(mount, ()) if self.has_default_terms(mount) else ()
         return tuple(policy for policy in policies if purpose in (policy.purposes or ()))
 

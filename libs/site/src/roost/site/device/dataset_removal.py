@@ -22,6 +22,7 @@ from roost.chassis.files import sync
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.adapters.data.mounts import find_mounts
+from roost.proplet.adapters.data.readers import record_removal
 from roost.proplet.adapters.data.rules_file import LOCAL_BROKER_FILE_NAME
 from roost.proplet.adapters.input_faults import faults_file
 from roost.proplet.adapters.owner_requests import OwnerRequest
@@ -157,6 +158,7 @@ def remove_dataset(proplet: LocalProplet, dataset: str, *, note: str | None = No
         history = history_directory(folder)
         with lock_table(folder) if history.is_dir() and not history.is_symlink() else nullcontext():
             _hide(folder, trash)
+        record_removal(proplet.state, dataset)
         if is_running(proplet):
             request = OwnerRequest(action="release", subject=dataset, timeout_s=_STOP_TIMEOUT_S)
             with request_from_proplet(proplet, request):

@@ -184,7 +184,7 @@ def _read_sent(proplet: LocalProplet, since: float) -> Iterator[RecordEntry]:
             last_at,
             proplet.name,
             SENT,
-            "sent" if record.reason is None else "refused",
+            record.verdict,
             task,
             digest=program if program is None or ":" in program else f"sha256:{program}",
             user=facts.pop("requested_by", None),

@@ -3,16 +3,18 @@
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from roost.proplet.adapters.data.kept_services import KeptServices
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.adapters.data.rules_file import MountRulesFile
 from roost.proplet.core.data_grants import privacy_budgets_by_mount
-from roost.proplet.core.data_guard import DataGuard, MountRules, announce_policies
+from roost.proplet.core.data_guard import DataGuard
+from roost.proplet.core.effective_terms import DatasetTerms
+from roost.proplet.core.terms_announcement import TermsAnnouncement, announce_terms
 from roost.proplet.errors import UnknownMountError
-from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.wire.ids import ID_PATTERN
 
@@ -32,18 +34,20 @@ class Mounts:
         data_dir: The directory that contains the mounts, or None if there is no data.
         rules: The owner's access rules.
         ledgers: The record of spending. If None, mounts with a budget cannot be read.
+        kept_services: The services that read a mount before it had terms.
     """
 
     data_dir: Path | None
     rules: MountRulesFile
     ledgers: PrivacyLedgerStore | None = None
+    kept_services: KeptServices = field(default_factory=KeptServices)
 
     def find(self) -> dict[str, Path]:
         """Return the current mounts. A new directory is picked up without a restart."""
         return find_mounts(self.data_dir)
 
     def stamp(self) -> tuple[object, ...]:
-        """Return a value that changes with the rules file and with the data directory's entries."""
+        """Return a value that changes with the rules, the trust and the data directory."""
         entries: tuple[object, ...] = ()
         if self.data_dir is not None:
             with suppress(OSError):  # The names reveal a rename within one tick of the clock.
@@ -52,15 +56,16 @@ class Mounts:
         return (*self.rules.stamp(), *entries)
 
     def guarded(self) -> tuple[str, ...]:
-        """Return the names of the mounts with restricted access."""
-        return tuple(sorted(self.rules.current().guarded))
+        """Return the names of the mounts that have terms of their own."""
+        return tuple(sorted(self.rules.current().with_own_terms))
 
     def protected(self) -> tuple[str, ...]:
         """Return the mounts with a budget, `sum_of` or partners, which depend on secret files."""
         rules = self.rules.current()
         if rules.broken is not None:  # Any of them may have one.
             return tuple(sorted(self.find()))
-        return tuple(sorted({g.mount for g in rules.grants if g.budget or g.sum_of or g.partners}))
+        listed = {g.mount for g in rules.grants if g.budget or g.sum_of or g.partners}
+        return tuple(sorted(listed & rules.with_own_terms))
 
     def budgets(self) -> dict[str, Budget]:
         """Return the privacy budget and the amount spent for each data mount that has a budget."""
@@ -73,23 +78,29 @@ class Mounts:
         """Return the mounts that limit a program by secure sums, a privacy budget or settings."""
         return self.rules.current().restricted_mounts_for(image)
 
-    def guard(self, names: Iterable[str], known: Mapping[str, Path]) -> DataGuard:
+    def terms(self, name: str) -> DatasetTerms:
+        """Return the terms in force on a mount."""
+        return self.rules.current().terms(name)
+
+    def guard(
+        self, names: Iterable[str], known: Mapping[str, Path], task_id: str | None = None
+    ) -> DataGuard:
         """Return the device owner's restrictions for a task that reads the given data mounts.
 
         Args:
             names: The names of the mounts that the task reads.
             known: All existing mounts.
+            task_id: The task, if it is a service, which may have kept access at an upgrade.
         """
-        return _guard_with_aliases(self.rules.current(), set(names), known)
+        rules = self.rules.current()
+        binding = _resolve_aliases(set(names), rules.with_own_terms, known)
+        return rules.guard(binding, self.kept_services.access_of(task_id))
 
-
-def find_policies(
-    rules: MountRules, known: Mapping[str, Path]
-) -> dict[str, tuple[MountPolicy, ...]]:
-    """Return the settings and partners that apply to each existing mount, under any alias."""
-    if not any(grant.is_announced for grant in rules.grants):
-        return {}
-    return announce_policies({name: _guard_with_aliases(rules, {name}, known) for name in known})
+    def announce(self, known: Mapping[str, Path]) -> TermsAnnouncement:
+        """Describe the terms of the existing mounts, under any alias, for the presence."""
+        rules = self.rules.current()
+        own = rules.with_own_terms
+        return announce_terms(rules, {name: _resolve_aliases({name}, own, known) for name in known})
 
 
 def read_tags(known: Mapping[str, Path]) -> dict[str, str]:
@@ -117,9 +128,19 @@ def find_binding_mounts(name: str, guarded: Iterable[str], known: Mapping[str, P
     return sorted(other for other in {*guarded} - {name} if _overlaps_any(other, [name], known))
 
 
-def _guard_with_aliases(rules: MountRules, names: set[str], known: Mapping[str, Path]) -> DataGuard:
-    overlapping = {name for name in rules.guarded if _overlaps_any(name, names, known)}
-    return rules.guard(names | overlapping)
+def _resolve_aliases(names: set[str], own: frozenset[str], known: Mapping[str, Path]) -> set[str]:
+    """Return the mounts whose terms bind a task, given the mounts that have own terms.
+
+    Own terms bind every mount that overlaps their folder. They replace the default terms of a mount
+    that lies inside that folder, because they already cover all of its files.
+    """
+    overlapping = {name for name in own if _overlaps_any(name, names, known)}
+    covered = {
+        name
+        for name in names & known.keys()
+        if any(known[name].is_relative_to(known[other]) for other in overlapping)
+    }
+    return (names - covered) | overlapping
 
 
 def _overlaps_any(guarded: str, names: Iterable[str], known: Mapping[str, Path]) -> bool:

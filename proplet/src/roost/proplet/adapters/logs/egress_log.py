@@ -28,6 +28,8 @@ _MAX_REASON_CHARS: Final = 500
 _TAIL_BYTES: Final = 262_144
 REFUSAL: Final = "refusal"
 """The kind of a record that notes a refused task, of which no data left the device."""
+FAILURE: Final = "failure"
+"""The kind of a record that holds the cause of a failure, which did not leave the device."""
 MAX_LISTED_DEVICES: Final = 32
 _MAX_OPEN_GROUPS: Final = 64
 _COUNTER_CHARS: Final = 100
@@ -50,7 +52,7 @@ class EgressRecord:
         others: The ids of the other devices in that plan, at most ``MAX_LISTED_DEVICES``.
         partners: The ids of the named partners, without which the sum cannot be unmasked.
         requested_by: Who requested the task according to the manager, or None if unknown.
-        reason: Why the task was refused. It may depend on the data, so it stays on the device.
+        reason: Why the task was refused or failed. It may quote the data, so it stays here.
         inputs: For a task of a secure sum, its inputs as `summarize_inputs` returns them.
         count: For a log group, the number of messages, whose sizes `bytes` adds up.
         until: For a log group, the Unix time of the last message.
@@ -70,6 +72,13 @@ class EgressRecord:
     inputs: dict[str, Any] | None = None
     count: int | None = None
     until: float | None = None
+
+    @property
+    def verdict(self) -> str:
+        """What happened to the task's data: sent, refused or failed."""
+        if self.reason is None:
+            return "sent"
+        return "failed" if self.what == FAILURE else "refused"
 
     def in_group(self, group: str, proplet_id: str) -> "EgressRecord":
         """Return the record without the ids that differ between the tasks of a log group."""
@@ -126,6 +135,15 @@ def record_refusal(
     )
     with suppress(OSError):
         record(refusal)
+
+
+def record_failure(
+    record: Callable[[EgressRecord], None], task_id: str, spec: TaskSpec, program: str, cause: str
+) -> None:
+    """Record the cause of a failure that the requester does not get. This may fail silently."""
+    person = spec.requested_by
+    with suppress(OSError):
+        record(EgressRecord(FAILURE, task_id, program, topic="", requested_by=person, reason=cause))
 
 
 @dataclass
