@@ -70,6 +70,10 @@ export interface RoostClient {
   /** Store texts or photos on this device and offer them to rounds. If one is invalid, none is stored. */
   addSamples(samples: Sample[]): Promise<void>;
   deleteSamples(ids: number[]): Promise<void>;
+  /** Whether the samples are from an enrollment that its site ended. No task reads them until the user agrees, or deletes them. */
+  readonly hasEarlierSamples: boolean;
+  /** Record that the user lets the current organizer train on the earlier samples. */
+  useEarlierSamples(): Promise<void>;
   /** The requests of this enrollment, newest first. Their tasks are refused until the user agrees. */
   readonly consents: Consent[];
   /** Record the user's answer to a request. `false` also withdraws an earlier consent, and stops its task. */

@@ -40,6 +40,10 @@ _CONTROL_POSITIONS = """
 const top = (selector) => document.querySelector(selector).getBoundingClientRect().top;
 return ["#pause", "#power"].map((selector) => Math.round(top(selector) - top("main")));
 """
+_IS_USABLE = """
+const button = document.getElementById(arguments[0]);
+return button.offsetParent !== null && !button.disabled;
+"""
 SCREEN = "document.querySelector('[data-testid=screen-text]').dataset.wake"
 PROGRESS = "document.querySelector('[data-testid=progress]').getAttribute('aria-valuenow')"
 
@@ -293,8 +297,22 @@ def test_csv_table_trains_by_column_name_and_the_model_predicts(
     assert "colour" in browser.text("status-detail")
 
 
-def test_revoked_phone_shows_removed_and_cannot_start(phone: Phone) -> None:
-    """PHONE-053."""
-    phone.site.operator.publish(f"phones/{phone.device}/revoke", b"")
-    assert phone.browser.await_phase("removed")
-    assert "start" not in phone.browser.text("status").lower()
+def test_revoked_phone_controls_its_samples_and_asks_before_their_next_use(phone: Phone) -> None:
+    """PHONE-053, PHONE-107."""
+    site, browser = phone.site, phone.browser
+    site.operator.publish(f"phones/{phone.device}/revoke", b"")
+    assert browser.await_phase("removed")
+    assert "start" not in browser.text("status").lower()
+    browser.open(site.bridge.url)
+    browser.await_phase("removed")
+    assert "samples are still stored" in browser.text("status-detail")
+    assert browser.run(_IS_USABLE, "copy-save")
+    assert browser.text("leave") == "Delete all data"
+
+    successor = Phone(browser, site, f"next-{phone.device}")
+    successor.pair()
+    successor.await_text("status", "Waiting for your permission")
+    presence = f"proplets/{successor.device}/presence"
+    assert site.operator.wait(presence, lambda each: each["status"] == "online")["mounts"] == []
+    browser.click("earlier-use")
+    site.operator.wait(presence, lambda each: each["mounts"] == ["train"])

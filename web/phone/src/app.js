@@ -8,6 +8,7 @@ import { WakeLock, isOldIos } from "./phone/wake_lock.js";
 import { ConsentView } from "./ui/consent_view.js";
 import { DatasetPicker } from "./ui/dataset_picker.js";
 import { byId } from "./ui/dom.js";
+import { EarlierSamplesView } from "./ui/earlier_samples_view.js";
 import { InvitationView } from "./ui/invitation_view.js";
 import { bindLeaveDialog } from "./ui/leave_dialog.js";
 import { PredictionPanel } from "./ui/prediction_panel.js";
@@ -29,6 +30,7 @@ export class App {
     this.view.main.dataset.version = version;
     this.invitationView = new InvitationView();
     this.consentView = new ConsentView((subject, isAllowed) => this.attempt(() => client.setConsent(subject, isAllowed)));
+    this.earlierSamplesView = new EarlierSamplesView(client, (action) => this.attempt(action));
     this.wake = new WakeLock(() => this.show());
     this.persistence = new Persistence(() => this.show());
     this.predictionPanel = new PredictionPanel(client);
@@ -41,6 +43,7 @@ export class App {
   /** Load the stored state and the invitation, and attach the event listeners. */
   async init() {
     await this.client.load();
+    this.wasRemoved = this.client.enrollment.isRemoved;
     await this.useOwnLink();
     this.listen();
     this.update("model");
@@ -109,7 +112,7 @@ export class App {
 
   /** @param {import("./client.js").Subject} subject */
   update(subject) {
-    const { isTraining, isRemoved } = this.client;
+    const { isTraining, enrollment: { isRemoved } } = this.client;
     if (this.wake.isWanted && !isTraining && !this.isBusy) this.wake.release();
     if (isRemoved && !this.wasRemoved) this.useOwnLink();
     this.wasRemoved = isRemoved;
@@ -138,6 +141,7 @@ export class App {
     });
     this.invitationView.show(invitation);
     this.consentView.show(this.client.consents);
+    this.earlierSamplesView.show();
     this.predictionPanel.showUpdate();
     if (credentials !== null) showShortcut(shortcutFields(credentials, BRIDGE_URL));
   }

@@ -75,7 +75,6 @@ export class Client {
     this.session = null;
     /** Whether `train` is in effect, even if the page is hidden. */
     this.isTraining = false;
-    this.isRemoved = false;
     /** @type {AppStatus["left"]} */
     this.left = null;
     /** The reason for a pause that the user did not request, or a warning about leaving. */
@@ -92,6 +91,9 @@ export class Client {
     await loadTokenizerLibrary().catch(() => {}); // a round may need it while offline
     await this.enrollment.load();
     await this.loadData();
+    // Stored: 0.6.0, which recorded no removal. Only an app can add samples without having been enrolled.
+    const wasEnrolled = this.history.length > 0 || (this.enrollment.fixedUrl !== undefined && this.datasets.storedChoices.length > 0);
+    this.enrollment.isRemoved ||= this.enrollment.credentials === null && wasEnrolled;
     await this.sensors.init();
     this.identity = await detectIdentity(navigator);
     addEventListener("online", () => this.session?.reconnectNow());
@@ -122,6 +124,7 @@ export class Client {
   /** @param {Subject} subject @returns {void} */
   emit(subject = "status") {
     const { session } = this;
+    if (subject === "data") this.datasets.releaseReplaced();
     if (subject === "data") session?.setData({ mounts: this.datasets.mountNames, terms: this.permissions.terms });
     this.feed.setIdle(this.invitation?.model !== undefined && session?.link === "online" && session.handset.job === null);
     const isIdle = session === null ? this.enrollment.credentials !== null : session.link === "online" && session.handset.job === null;
@@ -147,8 +150,8 @@ export class Client {
     return this.enqueue(async () => {
       await this.engine.check();
       if (this.enrollment.credentials !== null) return;
-      await this.enrollment.pair();
-      [this.isRemoved, this.left, this.notice] = [false, null, ""];
+      await this.enrollment.pair(this.datasets.storedChoices);
+      [this.left, this.notice, this.history] = [null, "", []];
       await this.loadData();
     });
   }
@@ -175,6 +178,14 @@ export class Client {
   /** @param {number[]} ids */
   deleteSamples(ids) {
     return this.media.delete([...this.media.photos, ...this.media.texts].filter(({ id }) => ids.includes(id)));
+  }
+
+  get hasEarlierSamples() {
+    return this.enrollment.credentials !== null && this.datasets.isWithheld;
+  }
+
+  useEarlierSamples() {
+    return this.datasets.releaseChosen();
   }
 
   get consents() {
@@ -268,9 +279,8 @@ export class Client {
   }
 
   async handleRemoval() {
-    this.enrollment.forget();
-    [this.session, this.isRemoved] = [null, true];
-    await this.store.set("who", undefined);
+    this.session = null;
+    await this.enrollment.markRemoved();
     await this.store.deleteExpired(Infinity);
     this.pause();
   }

@@ -12,6 +12,7 @@ import { schemaFiles, arrayFiles } from "./npy.js";
 
 export const MOUNT = "train";
 export const MODEL_INPUTS = ["model", "private_model"]; // file names used by round tasks
+export const EARLIER_ENTRY = "earlier samples";
 const PIXELS = 64;
 
 /** @typedef {"demo" | "draw" | "csv" | MediaChoice} Choice */
@@ -46,15 +47,61 @@ export class Datasets {
     this.drawings = [];
     /** @type {CsvData | null} */
     this.csv = null;
+    /** @type {Map<Choice, object | null>} the data of an earlier enrollment, which tasks cannot read yet (PHONE-107) */
+    this.earlier = new Map();
   }
 
   /** @param {Datasets["requested"]} requested */
   async load(requested = {}) {
+    this.earlier = new Map();
     this.requested = { ...requested, mount: requested.mount ?? (requested.choice && MOUNT) };
     this.choice = requested.choice ?? (await this.store.get("choice")) ?? null;
     this.drawings = (await this.store.get("drawings")) ?? [];
     this.csv = (await this.store.get("csv")) ?? null;
     await this.media?.load();
+    /** @type {Choice[]} */
+    const earlier = (await this.store.get(EARLIER_ENTRY)) ?? [];
+    this.earlier = new Map(earlier.filter((choice) => this.sourceOf(choice)).map((choice) => [choice, this.sourceOf(choice)]));
+  }
+
+  /** Return the owner's data of a choice, or null if there is none. @param {Choice} choice @returns {object | null} */
+  sourceOf(choice) {
+    if (choice === "demo") return null;
+    if (choice === "draw") return this.drawings.length > 0 ? this.drawings : null;
+    return choice === "csv" ? this.csv : (this.media?.source(choice) ?? null);
+  }
+
+  /** The choices for which the owner has stored data. */
+  get storedChoices() {
+    return /** @type {Choice[]} */ (["draw", "csv", ...MEDIA_CHOICES]).filter((choice) => this.sourceOf(choice) !== null);
+  }
+
+  /** Whether the selected data is from an earlier enrollment, and awaits the owner's answer. */
+  get isWithheld() {
+    return this.choice !== null && this.earlier.has(this.choice);
+  }
+
+  /** Let tasks read the selected data of an earlier enrollment. */
+  async releaseChosen() {
+    if (this.choice === null || !this.earlier.delete(this.choice)) return;
+    this.onChange();
+    await this.store.set(EARLIER_ENTRY, [...this.earlier.keys()]);
+  }
+
+  /** Stop withholding a choice whose earlier data is gone. A list that merely changed may still hold some. */
+  releaseReplaced() {
+    const replaced = [...this.earlier].filter(([choice, source]) => this.sourceOf(choice) !== source && !Array.isArray(this.sourceOf(choice)));
+    for (const [choice] of replaced) this.earlier.delete(choice);
+    if (replaced.length > 0) this.store.set(EARLIER_ENTRY, [...this.earlier.keys()]).catch(() => {}); // at worst, the page asks again
+  }
+
+  /** Delete the selected data. */
+  async deleteChosen() {
+    const { choice, media } = this;
+    if (choice === "draw") await this.setDrawings([]);
+    else if (choice === "csv") await this.setCsv(null);
+    else if (choice === "series") await media?.setSeries(null);
+    else if (choice === "photos" || choice === "words") await media?.delete(choice === "photos" ? media.photos : media.texts);
   }
 
   /** @param {Choice} choice */
@@ -71,9 +118,9 @@ export class Datasets {
     await this.store.set("drawings", drawings);
   }
 
-  /** Store a table. If it does not fit in storage, the previous one is retained. @param {CsvData} csv */
+  /** Store or delete the table. If it does not fit in storage, the previous one is retained. @param {CsvData | null} csv */
   async setCsv(csv) {
-    await this.store.set("csv", csv);
+    await this.store.set("csv", csv ?? undefined);
     this.csv = csv;
     this.onChange();
   }
@@ -112,11 +159,12 @@ export class Datasets {
   /** @returns {string[]} */
   get mountNames() {
     const { chosen } = this;
-    return chosen === null ? this.mounts.map(({ name }) => name) : [this.requested.mount ?? chosen.mount];
+    return chosen === null || this.isWithheld ? this.mounts.map(({ name }) => name) : [this.requested.mount ?? chosen.mount];
   }
 
   /** The selected dataset as mount files. @returns {MountSource[]} */
   get mounts() {
+    if (this.isWithheld) return [];
     const { chosen, media, mediaChoice } = this;
     if (mediaChoice !== null && media?.source(mediaChoice)) {
       const prepare = (/** @type {NamedBytes[]} */ inputs) => media.files(mediaChoice, inputs.find(({ name }) => MODEL_INPUTS.includes(name))?.bytes);

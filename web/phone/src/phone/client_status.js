@@ -15,9 +15,10 @@ function describeTableMismatch({ datasets: { choice, csv }, model, invitation })
 
 /** Return the detailed state, from which the status and the page's text are derived. @param {Client} client @returns {AppStatus} */
 export function describeState(client) {
-  const { session, isRemoved, left, trainingEnd: { hasEnded }, enrollment: { credentials, pending } } = client;
+  const { session, left, hasEarlierSamples, trainingEnd: { hasEnded }, enrollment: { credentials, pending, isRemoved } } = client;
   const verdict = session?.isAwake ? session.verdict : evaluateReadiness(mergeReading({}, client.sensors.read(new Date()), 0), 0, false);
-  const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded, tableMismatch: describeTableMismatch(client) };
+  const data = { hasEarlierSamples, hasSamples: client.datasets.storedChoices.length > 0, tableMismatch: describeTableMismatch(client) };
+  const state = { ...initialStatus(), ...data, isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded };
   if (session === null) return state;
   const { isAwake, link, progress, handset: { job, pause, model } } = session;
   const { isFetching, bytesLeft } = session.deps.runner;

@@ -1,5 +1,6 @@
 // The phone's invitation and credentials.
 
+import { EARLIER_ENTRY } from "../data/datasets.js";
 import { CONSENTS_ENTRY } from "./consents.js";
 import { RequestRejectedError } from "./errors.js";
 import { parseDetails, parseToken } from "./invitation.js";
@@ -26,10 +27,13 @@ export class Enrollment {
     this.invitation = null;
     /** @type {{ url: string, token: string, isRead: boolean } | null} the unused invitation */
     this.pending = null;
+    /** Whether the site ended the last enrollment, whose data is still stored. */
+    this.isRemoved = false;
   }
 
   async load() {
     const stored = await this.store.get("who");
+    this.isRemoved = (await this.store.get("removed")) === true;
     if (stored === undefined) return;
     // Stored: 0.2.0
     // Earlier pages stored no URL, and offered the demo data by default. Their phones continue to offer it.
@@ -62,16 +66,24 @@ export class Enrollment {
     });
   }
 
-  /** Exchange the pending invitation for credentials. */
-  pair() {
+  /** Exchange the pending invitation for credentials. @param {string[]} storedChoices the kinds of data that are stored */
+  pair(storedChoices) {
     return this.withPending(async ({ url, token, isRead }) => {
       if (!isRead) await this.read();
       const { invitation } = this;
       await this.store.finishPendingWipe();
+      if (this.isRemoved) await this.store.forgetExperiments();
       const credentials = await pair(url, token);
       // Organizers' names are not verified, so a consent holds for one enrollment.
-      await this.store.setMany([["who", credentials], ["invitation", invitation ?? undefined], ["model", undefined], [CONSENTS_ENTRY, undefined]]);
-      [this.credentials, this.invitation, this.pending] = [credentials, invitation, null];
+      await this.store.setMany([
+        ["who", credentials],
+        ["invitation", invitation ?? undefined],
+        ["model", undefined],
+        ["removed", undefined],
+        [CONSENTS_ENTRY, undefined],
+        [EARLIER_ENTRY, this.isRemoved ? storedChoices : undefined],
+      ]);
+      [this.credentials, this.invitation, this.pending, this.isRemoved] = [credentials, invitation, null, false];
     });
   }
 
@@ -88,6 +100,12 @@ export class Enrollment {
   }
 
   forget() {
-    this.credentials = this.invitation = null;
+    [this.credentials, this.invitation, this.isRemoved] = [null, null, false];
+  }
+
+  /** Record that the site removed this phone. */
+  async markRemoved() {
+    [this.credentials, this.invitation, this.isRemoved] = [null, null, true];
+    await this.store.setMany([["who", undefined], ["removed", true]]);
   }
 }

@@ -156,6 +156,12 @@ export class Store {
     }
   }
 
+  /** Remove the models' names from the history, because the next site knows nothing about their experiments. */
+  async forgetExperiments() {
+    const entries = await this.history();
+    await this.database.transact("history", "readwrite", (table) => entries.forEach((entry) => table.put({ ...entry, model: undefined }, entry.id)));
+  }
+
   /** Wipe all stored data. If interrupted, the wipe is finished on the next page load. */
   async clear() {
     this.deletions += 1;

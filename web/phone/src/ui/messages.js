@@ -22,6 +22,8 @@ import { formatSize } from "./number_format.js";
  * @property {boolean} isFetching
  * @property {number} [bytesLeft] the size of the task's remaining downloads
  * @property {boolean} [lacksData]
+ * @property {boolean} [hasSamples] whether any of the owner's samples are stored
+ * @property {boolean} [hasEarlierSamples] whether the selected samples are from an earlier enrollment, and await an answer
  * @property {string | null} [tableMismatch] why experiments leave the selected table out, as a clause
  * @property {boolean} [hasEnded] whether training has ended; only set while the phone is idle
  * @property {string | null} pause the pause reason in the current order
@@ -140,6 +142,22 @@ const IDLE_PHASES = ["ready", "waiting", "standby"];
 export const isLeftOut = (phase, { tableMismatch, hasEnded }) => Boolean(tableMismatch) && !hasEnded && IDLE_PHASES.includes(phase);
 
 /**
+ * Return the text that replaces an idle phase's own, or null.
+ * @param {Phase} phase
+ * @param {AppStatus} state
+ * @param {string} device
+ * @returns {[headline: string, detail: string] | null}
+ */
+function idleStatus(phase, state, device) {
+  if (!IDLE_PHASES.includes(phase)) return null;
+  if (state.hasEarlierSamples) return ["Waiting for your permission", "Decide below whether your earlier samples may be used."];
+  if (isLeftOut(phase, state)) return ["Cannot take part", `This ${device} is left out because ${state.tableMismatch}. Correct the file, and choose it again below.`];
+  if (!state.hasEnded) return null;
+  const next = { ready: "tap Start", standby: "keep it open and connect the charger" }[/** @type {string} */ (phase)] ?? "keep it open";
+  return ["Training has ended", `Thank you. You can close this page. To take part in later training, ${next}.`];
+}
+
+/**
  * Return the headline and detail text for a phase.
  * @param {Phase} phase
  * @param {AppStatus} state
@@ -147,11 +165,6 @@ export const isLeftOut = (phase, { tableMismatch, hasEnded }) => Boolean(tableMi
  * @returns {[headline: string, detail: string]}
  */
 export function statusOf(phase, state, device) {
-  if (isLeftOut(phase, state)) return ["Cannot take part", `This ${device} is left out because ${state.tableMismatch}. Correct the file, and choose it again below.`];
-  if (state.hasEnded && IDLE_PHASES.includes(phase)) {
-    const next = { ready: "tap Start", standby: "keep it open and connect the charger" }[/** @type {string} */ (phase)] ?? "keep it open";
-    return ["Training has ended", `Thank you. You can close this page. To take part in later training, ${next}.`];
-  }
   const title = state.job === null ? "" : taskTitle(state.job.task);
   const offlineNote = state.link === "online" ? "" : " Continuing offline.";
   /** @type {Record<Phase, [string, string]>} */
@@ -176,9 +189,9 @@ export function statusOf(phase, state, device) {
     sent: ["Sent", state.job?.task.sum ? "Thank you. Keep this page open: Roost may need it to unmask the sum." : `Thank you. ${title} has received your update.`],
     failed: ["Task failed", `${failureText(failureCode(state.job?.report))}. ${failureDetail(state.job?.report)}`],
     resting: ["On hold", HOLD_TEXTS[holdReason(state) ?? ""] ?? "Roost paused this task. It resumes automatically."],
-    removed: ["No longer enrolled", `This ${device} was removed, or its invitation was revoked.`],
+    removed: ["No longer enrolled", `This ${device} was removed, or its invitation was revoked.${state.hasSamples ? " Your samples are still stored here. You can export or delete them below." : ""}`],
   };
-  return texts[phase];
+  return idleStatus(phase, state, device) ?? texts[phase];
 }
 
 /** Name a task by its model, or else by its round or id. @param {Job["task"]} task */

@@ -41,6 +41,8 @@ export class View {
   /** @param {ViewState} state */
   show(state) {
     const phase = phaseOf(state);
+    // The notices hold the controls that export and delete a removed phone's samples.
+    if (phase === "removed" && this.main.dataset.phase !== phase) /** @type {HTMLDetailsElement} */ (byId("notices")).open = true;
     this.main.dataset.phase = phase;
     this.main.classList.toggle("compact", phase === "invited" || !NON_MEMBER_PHASES.has(phase));
     for (const element of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll("[data-for]"))) {
@@ -115,7 +117,7 @@ export class View {
     const element = byId("kept-text");
     element.dataset.persistence = state.persistence;
     showText(element, storageText(state.persistence, { ...state, device }));
-    showText(byId("home-text"), this.isAndroid ? "" : homeText(state)); // only Safari's storage expires
+    showText(byId("home-text"), this.isAndroid || phaseOf(state) === "removed" ? "" : homeText(state)); // only Safari's storage expires
     setText(byId("who-reads"), readersText(state.isSecure));
   }
 
