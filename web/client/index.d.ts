@@ -89,7 +89,7 @@ export interface RoostClient {
   updateModel(): Promise<void>;
   /** Run the model on a text, a photo, or readings with one row per line. The most likely result comes first. */
   predict(input: string | Blob): Promise<Prediction[]>;
-  /** Unenroll, and delete everything that is stored on this device. */
+  /** Unenroll, and delete everything that is stored on this device. An unreachable bridge is told when the network returns. */
   leave(): Promise<void>;
   /** Call a listener after every change. Return a function that removes it. */
   onChange(listener: (subject: "status" | "data" | "model") => void): () => void;

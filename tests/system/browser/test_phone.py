@@ -44,6 +44,7 @@ _IS_USABLE = """
 const button = document.getElementById(arguments[0]);
 return button.offsetParent !== null && !button.disabled;
 """
+_DEVICE = "return document.getElementById('device').textContent"
 SCREEN = "document.querySelector('[data-testid=screen-text]').dataset.wake"
 PROGRESS = "document.querySelector('[data-testid=progress]').getAttribute('aria-valuenow')"
 
@@ -316,3 +317,18 @@ def test_revoked_phone_controls_its_samples_and_asks_before_their_next_use(phone
     assert site.operator.wait(presence, lambda each: each["status"] == "online")["mounts"] == []
     browser.click("earlier-use")
     site.operator.wait(presence, lambda each: each["mounts"] == ["train"])
+
+
+def test_leaving_while_offline_reaches_the_bridge_when_the_network_returns(phone: Phone) -> None:
+    """PHONE-108."""
+    browser, device = phone.browser, phone.browser.run(_DEVICE)
+    browser.run("window.connect = fetch; window.fetch = () => Promise.reject(new TypeError())")
+    phone.open_notices()
+    browser.click("leave")
+    browser.click("leave-yes")
+    phone.await_text("problem", "when the network returns")
+    browser.run("window.fetch = window.connect")
+    browser.when("document.getElementById('problem').hidden")
+    phone.site.operator.wait(
+        "phones/state", lambda state: device not in {each["device"] for each in state["phones"]}
+    )

@@ -14,9 +14,9 @@ import { Bridge } from "./phone/bridge.js";
 import { describeState, describeStatus } from "./phone/client_status.js";
 import { Consents } from "./phone/consents.js";
 import { CRASH_NOTICE, CrashGuard } from "./phone/crash_guard.js";
+import { Departures } from "./phone/departures.js";
 import { detectIdentity } from "./phone/device_identity.js";
 import { Enrollment } from "./phone/enrollment.js";
-import { BridgeUnavailableError } from "./phone/errors.js";
 import { CHOICE_OF_KIND } from "./phone/invitation.js";
 import { LocalModel } from "./phone/local_model.js";
 import { ModelFeed } from "./phone/model_feed.js";
@@ -55,19 +55,23 @@ export class Client {
     const readPreview = (/** @type {string} */ sha256) => this.engine.worker.use([{ sha256 }], (worker) => worker.preview(sha256)).catch(() => null);
     this.model = new LocalModel(store, readPreview, () => this.invitation?.model, () => this.emit("model"));
     this.predictor = new Predictor(this.engine.worker);
+    const timers = { setTimer: setTimeout.bind(window), clearTimer: clearTimeout.bind(window) };
     this.feed = new ModelFeed({
       newest: () => new Bridge(this.requireCredentials()).feed(),
       missingBytes: (entry) => this.model.missingBytes(entry),
       download: () => this.downloadModel(),
-      setTimer: setTimeout.bind(window),
-      clearTimer: clearTimeout.bind(window),
+      ...timers,
       onChange: () => this.emit(),
     });
-    this.trainingEnd = new TrainingEnd({
-      bridge: () => new Bridge(this.requireCredentials()),
-      setTimer: setTimeout.bind(window),
-      clearTimer: clearTimeout.bind(window),
-      onChange: () => this.emit(),
+    this.trainingEnd = new TrainingEnd({ bridge: () => new Bridge(this.requireCredentials()), ...timers, onChange: () => this.emit() });
+    this.departures = new Departures({
+      storage: localStorage,
+      leave: (credentials) => new Bridge(credentials).leave(),
+      ...timers,
+      onConfirmed: () => {
+        if (this.notice === LEFT_OFFLINE) this.notice = "";
+        this.emit();
+      },
     });
     /** The phone's model and operating system. */
     this.identity = {};
@@ -97,6 +101,8 @@ export class Client {
     await this.sensors.init();
     this.identity = await detectIdentity(navigator);
     addEventListener("online", () => this.session?.reconnectNow());
+    addEventListener("online", () => this.departures.send());
+    this.departures.send();
     addEventListener("pagehide", () => {
       this.suspend();
       this.engine.worker.close(new Error("The page was closed.")); // Safari would cache it with its open transactions
@@ -260,12 +266,8 @@ export class Client {
     this.notice = "";
     this.pause();
     return this.enqueue(async () => {
-      try {
-        if (this.enrollment.credentials !== null) await new Bridge(this.enrollment.credentials).leave();
-      } catch (error) {
-        // Any other error means that the bridge has already removed this phone.
-        if (error instanceof BridgeUnavailableError) this.notice = LEFT_OFFLINE;
-      }
+      const { credentials } = this.enrollment;
+      if (credentials !== null && !(await this.departures.add(credentials))) this.notice = LEFT_OFFLINE;
       this.enrollment.forget();
       [this.session, this.history, this.left] = [null, [], "left"];
       this.media.generation++;

@@ -32,7 +32,7 @@ import { formatSize } from "./number_format.js";
  */
 
 export const TAKEN_OVER = "Roost is now running in another tab or window.";
-export const LEFT_OFFLINE = "All local data was deleted. Roost could not be reached, so this device stays enrolled until it is revoked there.";
+export const LEFT_OFFLINE = "All local data was deleted. Roost could not be reached, so this page tells it when the network returns. Keep the page open, or open it again later.";
 export const WIPE_FAILED = "This device is no longer enrolled, but the browser did not delete its stored data. Delete this website’s data in the browser’s settings.";
 
 /** Return the state of a page that has never been used. @returns {AppStatus} */
