@@ -18,13 +18,13 @@ from zipfile import ZipFile
 
 import httpx
 import pytest
-from roost.chassis.transfer.blobs import file_sha256
+from roost.chassis.installed_purposes import load_purposes
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import MAX_BODY_BYTES, Session
 from roost.cli.owner_page.views import create_app
 from roost.client.errors import NoBroker, RoostError
 from roost.client.models import create_model
-from roost.client_wasm import guest_digest, released_guests
+from roost.client_wasm import guest_digest
 from roost.modeling.onnx_export import export_model
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.protocol.round.formats.model import encode_model, parse_model
@@ -198,7 +198,7 @@ def test_owner_approves_withdraws_and_exports_the_decisions(owner, clinic):
     approved = owner.post("approve", {**owner.review(digest), "note": "Ethics vote 12/4"})
     assert f"Approved study {digest[:12]}" in text_of(approved)
     assert clinic.state(digest) == "ready"
-    assert "No project is waiting" in text_of(owner.get(""))
+    assert "Nothing is waiting" in text_of(owner.get(""))
     assert "running tasks will stop" in text_of(owner.get("withdrawal", digest=digest))
     assert "Withdrew the approval" in text_of(owner.post("reject", {"digest": digest}))
     assert clinic.state(digest) == "rejected"
@@ -238,19 +238,22 @@ def test_nothing_is_approved_if_the_plan_changed(owner, clinic, index, roost):  
     assert clinic.state(digest) == "ready"
 
 
-def test_update_gets_the_earlier_terms_only_on_request(owner, clinic, roost):
-    first = clinic.send({"pyproject.toml": "tool.roost.datasets = ['scans']"})
-    owner.post("approve", owner.review(first))
-    roost("data", "allow", "--on", "clinic", "--dataset", "scans", "--image", f"sha256:{first}")
+def test_update_gets_the_earlier_terms_with_its_approval(owner, clinic, roost):
+    """OWNER-016: the default terms need no entry, and a withdrawal removes the entry."""
+    first = clinic.send(READS_SCANS)
+    assert "It can run" in text_of(owner.post("approve", owner.review(first)))
+    assert not terms_of(clinic, first)
+    roost("data", "allow", *SCANS, "--image", f"sha256:{first}", "--sum-of", 4)
     update = clinic.send({"main.py": ""})
     review = text_of(owner.get("review", digest=update))
-    for text in ("do not let this version read", "has no dataset scans", "on the same terms as"):
+    for text in ("has no dataset scans", f"on the same terms as study {first[:12]}"):
         assert text in review
-    for choice in ({}, {"same_data_policy": "yes"}):
-        owner.post("approve", owner.review(update) | choice)
-        assert (f"The project study {update[:12]}" in text_of(owner.get("datasets"))) == bool(
-            choice
-        )
+    form = owner.review(update)
+    for _ in range(2):
+        assert f"Approved study {update[:12]}" in text_of(owner.post("approve", form))
+    assert terms_of(clinic, update) == terms_of(clinic, first)
+    owner.post("reject", form)
+    assert update[:12] not in text_of(owner.get("datasets"))
 
 
 SCANS = ("--on", "clinic", "--dataset", "scans")
@@ -258,9 +261,10 @@ READS_SCANS = {"pyproject.toml": "tool.roost.datasets = ['scans']"}
 
 
 def terms_of(clinic, digest):
-    """Return the entries that admit a program, without their lists of programs."""
+    """Return the conditions of the entries that name a program or its purpose."""
     (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
-    return {replace(g, images=frozenset()) for g in read_rules(proplet.rules) if g.admits(digest)}
+    names = {digest, *(purpose.image for purpose in load_purposes().served_by(digest))}
+    return {replace(g, images=frozenset()) for g in read_rules(proplet.rules) if names & g.images}
 
 
 def follow_advice(roost, text):
@@ -270,38 +274,36 @@ def follow_advice(roost, text):
 
 
 @pytest.mark.parametrize("approves_first", [False, True])
-def test_checkbox_gives_a_project_the_training_terms(owner, clinic, roost, approves_first):
+def test_approval_gives_a_project_the_training_terms(owner, clinic, roost, approves_first):
     """OWNER-016, OWNER-017."""
-    roost("data", "allow", *SCANS, "--training", "--sum-of", 4, "--requester", "ada")
     digest, action = clinic.send(READS_SCANS), "grant" if approves_first else "approve"
     if approves_first:
-        assert "It cannot run yet" in text_of(owner.post("approve", owner.review(digest)))
-        assert "Approved, waiting for terms" in text_of(owner.get(""))
-        assert owner.post("grant", owner.review(digest)).is_error
-    stale = owner.review(digest) | {"same_data_policy": "yes"}
+        owner.post("approve", owner.review(digest))
+    roost("data", "allow", *SCANS, "--training", "--sum-of", 4, "--requester", "ada")
+    assert ("Approved, waiting for terms" in text_of(owner.get(""))) == approves_first
+    stale = owner.review(digest)
     roost("data", "allow", *SCANS, "--epsilon", 3)
     assert "changed since the review" in text_of(owner.post(action, stale))
     assert not terms_of(clinic, digest)
     review = owner.get("review", digest=digest)
     assert f'/{action}"' in review.text
-    assert " checked" not in review.text
     for text in ("may ask: ada", "at least 4 devices", "only if it trains with differential"):
         assert text in text_of(review)
-    done = owner.post(action, owner.review(digest) | {"same_data_policy": "yes"})
+    done = owner.post(action, owner.review(digest))
     assert "It can run" in text_of(done)
     assert terms_of(clinic, digest) == terms_of(clinic, guest_digest())
     assert clinic.state(digest) == "ready"
-    assert "No project is waiting" in text_of(owner.get(""))
+    assert "Nothing is waiting" in text_of(owner.get(""))
 
 
-def test_advice_of_the_review_gives_a_project_the_training_terms(clinic, roost):
+def test_command_gives_a_project_the_terms_of_its_review(clinic, roost):
     """OWNER-016."""
     roost("data", "allow", *SCANS, "--training", "--requester", "ada")
     digest = clinic.send(READS_SCANS)
-    advice = roost("program", "review").err
+    assert "'scans' on clinic, on the same terms as built-in" in roost("program", "review").err
     roost("program", "approve", digest, "--same-data-policy")
     assert not terms_of(clinic, digest), "a released script must not open the dataset"
-    follow_advice(roost, advice)
+    roost("program", "approve")
     assert terms_of(clinic, digest) == terms_of(clinic, guest_digest())
 
 
@@ -327,12 +329,12 @@ def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
     roost("data", "allow", *SCANS, "--image", f"sha256:{digest}")
     follow_advice(roost, roost("status", "--on", "clinic").out)
     (entry,) = [entry for entry in terms_of(clinic, digest) if entry.topics]
-    assert (entry.sum_of, entry.requesters, "fl/#" in entry.topics) == (3, ("ada",), True)
+    assert (entry.sum_of, entry.requesters, "#" in entry.topics) == (3, ("ada",), True)
 
 
 def test_an_old_guests_looser_terms_do_not_replace_the_stricter_ones(clinic, roost):
     """OWNER-016."""
-    strict, loose = map(file_sha256, list(released_guests())[:2])
+    loose, *_, strict = load_purposes()["training"].released
     (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
     add_grant(proplet.rules, "scans", [f"sha256:{loose}"], ["fl/#", "lab/#"], reports=True)
     add_grant(proplet.rules, "scans", [f"sha256:{strict}"], ["fl/#"], reports=False, sum_of=5)
@@ -385,8 +387,17 @@ def test_withdrawal_names_the_versions_that_stay_approved(owner, clinic, roost):
     roost("program", "approve", first := clinic.send({}))
     assert "stays approved" not in text_of(owner.get("withdrawal", digest=first))
     roost("program", "approve", second := clinic.send({"main.py": ""}))
-    page = text_of(owner.get("withdrawal", digest=second))
-    assert f"{first[:12]} of this project stays approved" in page
+    for path in ("withdrawal", "review"):
+        page = text_of(owner.get(path, digest=second))
+        assert f"{first[:12]} of this project stays approved" in page
+    assert f"{first[:12]} stays approved" in text_of(owner.post("reject", {"digest": second}))
+
+
+def test_projects_have_a_date_and_keep_their_order_when_sent_again(owner, clinic):
+    first, second = clinic.send({}), clinic.send({"main.py": ""})
+    assert clinic.send({"main.py": "print(1)\n"}) == first
+    listed = re.findall(r"study (\w{12}).*?Sent by ada on 2\d{3}-", text_of(owner.get("projects")))
+    assert listed == [second[:12], first[:12]]
 
 
 def test_terms_are_described_for_each_program(owner, clinic, roost):

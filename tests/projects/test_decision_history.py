@@ -162,13 +162,15 @@ def test_an_approval_covers_only_the_digest_and_plan_of_the_review(device, proje
     index.add("alpha")
     digest = device.send({"requirements.txt": "alpha"})
     with pytest.raises(UsageError, match="review it first"):
-        project_decisions.approve_reviewed(projects, digest, "none", "")
+        project_decisions.approve_reviewed(projects, digest, "none", "", "")
     review = project_decisions.review_project(projects.versions()[0])
     for other in ("none", "0" * 64):
         with pytest.raises(UsageError, match="not those that the review showed"):
-            project_decisions.approve_reviewed(projects, digest, other, review.inherited)
+            project_decisions.approve_reviewed(
+                projects, digest, other, review.inherited, review.terms
+            )
     project_decisions.approve_reviewed(
-        projects, digest, review.plan, review.inherited, no_sandbox=True
+        projects, digest, review.plan, review.inherited, review.terms, no_sandbox=True
     )
     assert projects.decisions().approved[digest].plan == review.plan
     assert device.state(digest) == "ready"

@@ -149,7 +149,7 @@ def test_data_access_follows_the_digest(roost: Roost, device: Device) -> None:
         3,
     )
     second = device.send({"main.py": ""})
-    assert f"approve {second[:12]} --same-data-policy" in roost("program", "review").err
+    assert f"on the same terms as study {first[:12]}" in roost("program", "review").err
     assert roost("program", "approve", "--same-data-policy").code == 0
     assert [grant.sum_of for grant in read_rules(rules) if grant.admits(second)] == [3]
 

@@ -262,7 +262,6 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
             page.browser.fill("note", "Ethics vote 12/4")
             page.browser.run("document.getElementById('decision').scrollIntoView()")
             page.expect("An approval covers exactly", "page")
-            page.browser.run("document.querySelector('[name=same_data_policy]').click()")
             page.click("Approve")
             page.expect("Approved risk-study", "approved")
         assert roost(*start, "--model", "fruit", *at).code == 0

@@ -39,7 +39,7 @@ class Site:
         rng = np.random.default_rng(0)
         for name in DEVICES:
             url = self.run("device", "invite", name, "--url").split()[-1]
-            self.run("device", "join", "--dir", name, url)
+            self.run("device", "join", "--trust-site", "--dir", name, url)
             x = rng.normal(size=(400, 4))
             y = x[:, 0] * x[:, 1] + rng.normal(size=400) / 4 > 0
             rows = (

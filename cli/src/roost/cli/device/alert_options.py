@@ -21,7 +21,7 @@ device_alert_options = combine_options(
         "--alert-url",
         metavar="URL",
         multiple=True,
-        help="Webhook, chat or Apprise URL that is told when a project waits for your decision. "
+        help="Webhook, chat or Apprise URL that is told when a request waits for your decision. "
         "Can be repeated.",
     ),
     click.option(

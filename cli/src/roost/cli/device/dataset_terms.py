@@ -91,7 +91,7 @@ def describe_terms(
         cause = "this device has no sandbox" if unsandboxed else describe_bypass(version)
         bypasses[version.digest] = cause and f"because {cause}"
     for image in (image for entry in entries for image in sorted(entry.images)):
-        rules = list(_describe_rules([entry for entry in entries if entry.admits(image)]))
+        rules = list(describe_rules([entry for entry in entries if entry.admits(image)]))
         if bypass := bypasses.get(image, _UNKNOWN_BYPASS):
             rules.insert(0, _describe_bypass(bypass))
         name = names.get(image, f"the program {words.format_image(image)}")
@@ -111,7 +111,7 @@ def summarize_entries(entries: Sequence[DataAccessGrant], names: Mapping[str, st
     """Describe one dataset's entries in a paragraph, with `names` for the programs' digests."""
     names, readers = {**names, ANY: "any program"}, list[ReaderTerms]()
     for image in (image for entry in entries for image in sorted(entry.images)):
-        rules = _describe_rules([entry for entry in entries if entry.admits(image)])
+        rules = describe_rules([entry for entry in entries if entry.admits(image)])
         name = names.get(image, f"the program {words.format_image(image)}")
         readers.append(ReaderTerms(name, tuple(dict.fromkeys(rules))))
     sentences = [f"{r.reader} may read it: {'; '.join(r.rules)}" for r in _merge_releases(readers)]
@@ -130,7 +130,7 @@ def _merge_releases(readers: Sequence[ReaderTerms]) -> tuple[ReaderTerms, ...]:
 
 def describe_offer(offer: TermsOffer, version: Version) -> list[str]:
     """Describe the rules that bind a version once it has the offered terms."""
-    rules = list(_describe_rules((*offer.grants, *offer.existing)))
+    rules = list(describe_rules((*offer.grants, *offer.existing)))
     if limit := privacy_budgets_by_mount(offer.grants).get(offer.dataset):
         rules.append(f"it must train with differential privacy, {words.describe_budget(limit)}")
     if cause := describe_bypass(version):
@@ -153,7 +153,7 @@ def name_built_in_guests() -> dict[str, str]:
     }
 
 
-def _describe_rules(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
+def describe_rules(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
     """Describe the combined effect of all entries that admit one program."""
     terms = CombinedTerms.of(entries)
     topics = dict.fromkeys(topic for entry in entries for topic in entry.topics)

@@ -10,6 +10,7 @@ from http import HTTPStatus
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl
 
+from roost.cli.device import consent_review
 from roost.cli.device.dataset_descriptions import describe_folder
 from roost.cli.device.dataset_terms import describe_offer, describe_terms
 from roost.cli.device.record_descriptions import read_described_record
@@ -19,14 +20,23 @@ from roost.cli.owner_page.rendering import render, render_message
 from roost.cli.owner_page.review_layout import ReviewLayout
 from roost.client.errors import NoBroker, NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.proplet.adapters.data.mounts import find_mounts
+from roost.protocol.task.consent import ConsentState
 from roost.protocol.task.projects import ProjectState
-from roost.site.device import dataset_removal, device_models, owner_record, project_decisions
+from roost.site.device import (
+    consent_requests,
+    dataset_removal,
+    device_models,
+    owner_record,
+    project_decisions,
+)
 from roost.site.device.allowed_programs import read_programs
+from roost.site.device.consent_requests import RequestGroup
 from roost.site.device.device_status import describe_use, folder_option, read_device_status
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
-from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
 from roost.site.device.project_terms import find_blocked_approvals, find_blockers
+from roost.site.device.site_trust import describe_trust
 from starlette.applications import Starlette
 from starlette.background import BackgroundTask
 from starlette.requests import Request
@@ -56,6 +66,9 @@ def create_app(device: LocalProplet, session: Session) -> ASGIApp:
         page.route("POST", "grant", page.grant_terms, "Nothing was changed"),
         page.route("GET", "withdrawal", page.show_withdrawal),
         page.route("POST", "reject", page.reject, "Nothing was changed"),
+        page.route("GET", "request", page.show_request),
+        page.route("POST", "approve-request", page.approve_request, "Nothing was approved"),
+        page.route("POST", "reject-request", page.reject_request, "Nothing was changed"),
         page.route("GET", "models", page.show_models),
         page.route("GET", "download", page.download_model, "The model was not downloaded"),
         page.route("GET", "history", page.show_history),
@@ -123,7 +136,9 @@ class _OwnerPage:
     def show_overview(self, _fields: Fields) -> Response:
         """Show what waits and runs, the budgets and the open problems."""
         status = read_device_status(self._device)
-        return self._render("overview", device_status=status, describe_use=describe_use)
+        return self._render(
+            "overview", device_status=status, describe_use=describe_use, names=consent_review
+        )
 
     def show_datasets(self, _fields: Fields) -> Response:
         """Show each dataset with its terms, and the terms of datasets that are absent."""
@@ -157,11 +172,15 @@ class _OwnerPage:
         return self._redirect("datasets", f"Removed the dataset {name}. Deleted: {deleted}.")
 
     def show_projects(self, _fields: Fields) -> Response:
-        """Show the delivered projects, and the other code that may run."""
+        """Show the delivered projects, the other requests, and the code that needs no review."""
         versions = self._projects.versions()
         return self._render(
             "projects",
-            versions=versions[::-1],
+            # A version that is sent again moves to the end of the store, but must not move here.
+            versions=sorted(versions, key=lambda v: (-(v.record.received_at or 0), v.digest)),
+            requests=consent_requests.list_request_groups(self._projects)[::-1],
+            names=consent_review,
+            trust=describe_trust(self._device),
             blockers=find_blocked_approvals(versions),
             signers=list(self._projects.decisions().signers),
             programs=sorted({name for f in self._device.programs for name in read_programs(f)}),
@@ -172,7 +191,7 @@ class _OwnerPage:
         version, is_full = self._find_version(fields), "full" in fields
         review = project_decisions.review_project(version, full=is_full)
         notes = project_decisions.describe_data_policy(
-            version, folder_option(self._device), in_form=True
+            version, folder_option(self._device), shows_offers=True
         )
         return self._render(
             "review",
@@ -194,16 +213,14 @@ class _OwnerPage:
             fields.get("digest", ""),
             fields.get("plan", ""),
             fields.get("inherited", ""),
+            fields.get("terms", ""),
             note=fields.get("note"),
             no_sandbox="no_sandbox" in fields,
-            terms=fields.get("terms", "") if "same_data_policy" in fields else None,
         )
         return self._report_approval(version, f"Approved {version}.")
 
     def grant_terms(self, fields: Fields) -> Response:
         """Give an approved version the terms that the form's review offered."""
-        if "same_data_policy" not in fields:
-            raise UsageError("go back and select the checkbox to accept the terms")
         version = project_decisions.grant_reviewed_terms(
             self._projects,
             fields.get("digest", ""),
@@ -221,16 +238,37 @@ class _OwnerPage:
     def show_withdrawal(self, fields: Fields) -> Response:
         """Ask whether to withdraw an approval. Unlike a review, this never waits for a plan."""
         version = self._find_version(fields)
-        same_name = (v for v in self._projects.versions() if v.record.name == version.record.name)
-        others = [v for v in same_name if v.is_approved and v.digest != version.digest]
-        return self._render("withdrawal", version=version, others=others)
+        return self._render("withdrawal", version=version, others=version.find_other_approved())
 
     def reject(self, fields: Fields) -> Response:
         """Reject a version, or withdraw its approval."""
-        version = self._find_version(fields)
-        project_decisions.reject_project(self._projects, version.digest, note=fields.get("note"))
-        verb = "Rejected" if version.state is ProjectState.PENDING else "Withdrew the approval of"
-        return self._redirect("projects", f"{verb} {version}. It may not run on this device.")
+        digest, note = self._find_version(fields).digest, fields.get("note")
+        version = project_decisions.reject_project(self._projects, digest, note=note)
+        verb = "Withdrew the approval of" if version.status == WITHDRAWN else "Rejected"
+        others = (f" {v} stays approved, and can still run." for v in version.find_other_approved())
+        notice = f"{verb} {version}. It may not run on this device.{''.join(others)}"
+        return self._redirect("projects", notice)
+
+    def show_request(self, fields: Fields) -> Response:
+        """Show a request for consent, with the decisions that the owner can make."""
+        group = self._find_requests(fields)
+        return self._render("request", group=group, review=consent_review.review_requests(group))
+
+    def approve_request(self, fields: Fields) -> Response:
+        """Approve the requests that the form's review showed."""
+        group = self._find_requests(fields)
+        consent_requests.approve_requests(group, note=fields.get("note"))
+        datasets, title = consent_review.name_datasets(group), consent_review.name_requests(group)
+        return self._redirect("", f"Approved: {datasets} may now be used for {title}.")
+
+    def reject_request(self, fields: Fields) -> Response:
+        """Reject the waiting requests that the form's review showed."""
+        group = self._find_requests(fields)
+        if any(request.state is ConsentState.APPROVED for request in group.requests):
+            raise UsageError("the request is approved by now; withdraw it on the page Datasets")
+        consent_requests.reject_requests(group, note=fields.get("note"))
+        title = consent_review.name_requests(group)
+        return self._redirect("", f"Rejected the request for {title}.")
 
     def show_models(self, _fields: Fields) -> Response:
         """List the server's models, or report why that fails."""
@@ -283,6 +321,14 @@ class _OwnerPage:
             if version.digest == fields.get("digest"):
                 return version
         raise NotFound("this version of the project is no longer on the device")
+
+    def _find_requests(self, fields: Fields) -> RequestGroup:
+        """Return the requests with the whole ids in a form. An id covers all that is asked for."""
+        ids = fields.get("ids", "")
+        for group in consent_requests.find_request_groups([self._projects], ids):
+            if set(group.ids.split(",")) == set(ids.split(",")):
+                return group
+        raise NotFound("this request is no longer on the device")
 
     def _render(self, template: str, status: int = HTTPStatus.OK, **values: object) -> Response:
         notice, self._notice = self._notice, None

@@ -18,7 +18,7 @@ def notify(
     alert_url: tuple[str, ...],
     directory: Path | None,
 ) -> int:
-    """Get an alert when a project waits for you on this device.
+    """Get an alert when a request waits for you on this device.
 
     The command stores the channels that you give, and sends a test alert on all channels. It exits
     with 1 if one fails. The value `off` removes a type of channel. With sudo, a command is tested

@@ -37,7 +37,7 @@ from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_comma
 
 @click.group(name="program")
 def group() -> None:
-    """Choose which commands and projects may run on this machine."""
+    """Choose which commands, projects and requests may run on this machine."""
 
 
 group.add_command(program_review.review)
@@ -320,7 +320,7 @@ def _wait_until_advertised(
 def list_(
     call: CommandContext, proplet: str | None, file: Path | None, folder: Path | None
 ) -> None:
-    """List this machine's programs, projects and trusted signers."""
+    """List this machine's programs, projects, requests and trusted signers."""
     file = file or (folder and folder / "data" / PROGRAMS_FILE_NAME)
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
@@ -418,10 +418,10 @@ def remove(
 ) -> None:
     """Stop tasks from running program NAME on this machine.
 
-    NAME can also be a project or the digest of one version. That rejects it or withdraws its
-    approval, and stops its processes.
+    NAME can also be a project or the digest of one version, or the id of a request. That rejects
+    it or withdraws its approval, and stops its processes.
     """
-    name = require_id("program", name.removeprefix("sha256:"))
+    name = ",".join(require_id("program", word.removeprefix("sha256:")) for word in name.split(","))
     file = file or (folder and folder / "data" / PROGRAMS_FILE_NAME)
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state

@@ -1,4 +1,4 @@
-"""`roost program review|approve|trust|distrust`: the owner's decisions about delivered projects."""
+"""`roost program review|approve|trust|distrust`: the owner's decisions about requests."""
 
 import re
 import shlex
@@ -9,6 +9,8 @@ from typing import Any
 
 import click
 from roost.cli import platform_guards
+from roost.cli.commands.programs import program_consent
+from roost.cli.device.dataset_terms import describe_offer
 from roost.cli.device.decision_note import note_option
 from roost.cli.device_options import dir_option, on_option
 from roost.cli.help_sections import SectionedCommand
@@ -22,12 +24,15 @@ from roost.proplet.runtimes.program.project_records import (
     Proposal,
     TrustedSigner,
 )
+from roost.protocol.task.consent import ConsentState
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
-from roost.site.device import project_approvals, project_decisions, project_terms
+from roost.site.device import consent_requests, project_approvals, project_decisions, project_terms
 from roost.site.device.allowed_programs import describe_missing_sandbox
+from roost.site.device.consent_requests import RequestGroup
 from roost.site.device.device_status import folder_option
 from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
 from roost.site.device.project_decisions import ApprovalOptions, describe_proposal
+from roost.site.device.project_review import reveal
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 
 _proxy_password_option = click.option(
@@ -105,17 +110,25 @@ def review(
     full: bool,
     **options: Any,
 ) -> None:
-    """Show a project that awaits your approval.
+    """Show a project or a request that awaits your approval.
 
-    The review shows who asks, the requested data and permissions, and the source and dependencies
-    as a diff against the last approved version. PROJECT is a name or a digest, and defaults to the
-    newest request. The review ends with the packages that an approval installs on this device.
+    The review shows who asks, and for which data. For a project, it adds the permissions, the
+    source and dependencies as a diff against the last approved version, and the packages that an
+    approval installs. For any other request, it shows what would leave the device.
+
+    PROJECT is a name, a digest or a request's id. It defaults to the newest project, or else to the
+    newest request.
     """
     options["build"] = tuple(map(_parse_package_name, options["build"]))
-    versions = project_approvals.find_versions(select_devices(call, proplet, folder), project)
+    devices = select_devices(call, proplet, folder)
+    versions = project_approvals.find_versions(devices, project)
     pending = [version for version in versions if version.state is ProjectState.PENDING]
+    if groups := _find_requests_to_review(devices, project, has_project=bool(pending)):
+        program_consent.review(call, groups)
+        program_consent.note_waiting(call, "Also awaiting approval", devices, groups)
+        return
     if project is None and not pending:
-        call.out.result({"project": None}, "no project awaits approval")
+        call.out.result({"project": None}, "nothing awaits approval")
         return
     if not versions:
         raise UsageError(f"unknown project {project!r}; `roost program list` shows all projects")
@@ -147,9 +160,33 @@ def review(
         call.out.warn(warning)
     for copy in copies:
         _warn_missing_datasets(call, copy, folder)
-        note_data_policy(call, copy)
+        _note_offers(call, copy)
+        note_data_policy(call, copy, shows_offers=not copy.is_approved)
     others = [other for other in pending if other.digest != version.digest]
     _note_pending(call, "Also awaiting approval", others)
+    program_consent.note_waiting(call, "Also awaiting approval", devices)
+
+
+def _find_requests_to_review(
+    devices: list[DeviceProjects], wanted: str | None, *, has_project: bool
+) -> list[RequestGroup]:
+    """Return the requests that are named, or else the newest if no project waits."""
+    if wanted is not None:
+        return consent_requests.find_request_groups(devices, wanted)
+    waiting = [] if has_project else consent_requests.list_waiting_groups(devices)
+    newest = max(waiting, key=lambda group: group.requests[-1].record.at, default=None)
+    return [group for group in waiting if newest and group.ids == newest.ids]
+
+
+def _note_offers(call: CommandContext, version: Version) -> None:
+    """Print the terms that an approval adds to the datasets with own terms."""
+    for offer in () if version.is_approved else project_terms.find_offers(version):
+        call.out.note(f"An approval lets it read {_format_offer(offer, version)}")
+
+
+def _format_offer(offer: project_terms.TermsOffer, version: Version) -> str:
+    title = f"'{offer.dataset}' on {version.device.proplet.name}, on {offer.title}:"
+    return "\n- ".join(map(reveal, (title, *describe_offer(offer, version))))
 
 
 def _describe_needed_consent(version: Version) -> str | None:
@@ -244,7 +281,8 @@ def _confirm_plan(call: CommandContext, version: Version) -> None:
 @click.option(
     "--same-data-policy",
     is_flag=True,
-    help="Give this version the data policy entries that name the last approved version.",
+    help="Give this version only the terms of the last approved version, and no other dataset "
+    "that has its own terms.",
 )
 @click.option(
     "--training-terms",
@@ -269,13 +307,32 @@ def approve(
     folder: Path | None,
     **options: Any,
 ) -> None:
-    """Approve the project that you reviewed, and install it.
+    """Approve the project or request that you reviewed, for the datasets that it names.
 
-    PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
-    project retains --python, --add-missing, --index, --ranks and --wrapper from its last review or
-    approval.
+    PROJECT is a digest or a request's id, and defaults to what `roost program review` showed last.
+    The options apply to projects. A project retains --python, --add-missing, --index, --ranks and
+    --wrapper from its last review or approval.
     """
-    devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
+    devices = select_devices(call, proplet, folder)
+    if groups := _find_requests_to_approve(devices, project):
+        if any(options.values()):
+            raise UsageError(f"{groups[0]} is not a project, so approve it without options")
+        program_consent.approve(call, groups)
+    else:
+        _approve_project(call, devices, project, proplet, folder, options)
+    program_consent.note_waiting(call, "Still awaiting your review", devices)
+
+
+def _approve_project(
+    call: CommandContext,
+    devices: list[DeviceProjects],
+    project: str | None,
+    proplet: str | None,
+    folder: Path | None,
+    options: dict[str, Any],
+) -> None:
+    """Approve a project with the options of `approve`, and wait for its installation."""
+    same_policy = options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     takes_training_terms = options.pop("training_terms")
     wants_only_terms = takes_training_terms and ranks is None and not any(options.values())
@@ -292,10 +349,10 @@ def approve(
         # The request for a plan approves nothing, so it carries no consent.
         approvals.append(decided.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
-        if takes_training_terms:
-            project_terms.accept_offers(version, project_terms.find_offers(version))
-        elif same_policy:
+        if same_policy and not takes_training_terms:
             project_terms.copy_data_policy(version)
+        else:
+            _accept_offers(call, version, only_copies=takes_training_terms)
         _note_missing_wrapper(call, version, approval)
         _note_wrapper(call, approval.wrapper)
         version.device.approve(version.digest, approval)
@@ -327,6 +384,37 @@ def approve(
         raise RoostError("\n".join(failures))
 
 
+def _find_requests_to_approve(
+    devices: list[DeviceProjects], wanted: str | None
+) -> list[RequestGroup]:
+    """Return the requests that are named, or else those that each device's last review showed.
+
+    Raises:
+        UsageError: If the last reviews of the devices showed different things.
+    """
+    if wanted is not None:
+        return consent_requests.find_request_groups(devices, wanted)
+    groups = consent_requests.find_reviewed_groups(devices)
+    shown = {group.ids for group in groups if group.state is ConsentState.PENDING}
+    projects = [
+        version
+        for version in project_approvals.find_versions(devices, None)
+        if version.digest == version.device.find_last_reviewed(None)
+        and version.state is ProjectState.PENDING
+    ]
+    if len(shown) + bool(projects) > 1:
+        raise UsageError("several requests were reviewed; specify the one to approve")
+    return [] if projects else [group for group in groups if not shown or group.ids in shown]
+
+
+def _accept_offers(call: CommandContext, version: Version, *, only_copies: bool) -> None:
+    """Add a version to the own terms of its datasets, and print the rules that then bind it."""
+    offers = [o for o in project_terms.find_offers(version) if o.is_copy or not only_copies]
+    project_terms.accept_offers(version, offers)
+    for offer in offers:
+        call.out.note(f"It may read {_format_offer(offer, version)}")
+
+
 def _grant_terms_to_covered(call: CommandContext, versions: Iterable[Version]) -> list[Version]:
     """Give the offered terms to the versions that need no approval, and return the others.
 
@@ -337,7 +425,7 @@ def _grant_terms_to_covered(call: CommandContext, versions: Iterable[Version]) -
         if not project_terms.is_covered_by_another_decision(version):
             others.append(version)
             continue
-        project_terms.accept_offers(version, project_terms.find_offers(version))
+        _accept_offers(call, version, only_copies=True)
         name = version.device.proplet.name
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": version.state.value},
@@ -465,7 +553,7 @@ def project_rows(call: CommandContext, versions: Iterable[Version]) -> list[dict
 
 
 def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
-    """Print a table of the delivered projects and one of the trusted signers, if there are any."""
+    """Print tables of the projects, the other requests and the trusted signers, if any exist."""
     projects = project_rows(call, project_approvals.find_versions(devices, None))
     signers = [
         {"signer": name, "proplet": device.proplet.name, "datasets": signer.datasets or "any"}
@@ -474,7 +562,7 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
         for device in devices
         for name, signer in device.decisions().signers.items()
     ]
-    for rows in (projects, signers):
+    for rows in (projects, program_consent.list_rows(call, devices), signers):
         if rows:
             call.out.line()
             call.out.table(list(rows[0]), rows, empty="")
@@ -496,13 +584,21 @@ def _describe_approval(version: Version) -> str | None:
 
 
 def forbid_project(call: CommandContext, devices: list[DeviceProjects], project: str) -> bool:
-    """Reject the versions with a name or a digest, and return whether there were any."""
+    """Reject the versions or requests with a name or a digest; return whether there were any."""
+    if groups := consent_requests.find_request_groups(devices, project):
+        program_consent.reject(call, groups)
+        return True
     versions = project_approvals.find_versions(devices, project)
     for version in versions:
         project_decisions.reject_project(version.device, version.digest)
         name = version.device.proplet.name
         summary = {"digest": f"sha256:{version.digest}", "proplet": name}
         call.out.result(summary, f"{version} may not run on {name}")
+    for other in (other for version in versions for other in version.find_other_approved()):
+        name = other.device.proplet.name
+        call.out.warn(f"{other} stays approved on {name}, and can still run")
+    if any(version.device.decisions().site_trust for version in versions):
+        call.out.note("New versions still run without a review; see `roost device trust --off`.")
     if any(v.device.decisions().signers.keys() & v.record.signers for v in versions):
         call.out.note("Its signer can still send new versions; see `roost program distrust`.")
     return bool(versions)
@@ -533,8 +629,8 @@ def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path 
         )
 
 
-def note_data_policy(call: CommandContext, version: Version) -> None:
+def note_data_policy(call: CommandContext, version: Version, *, shows_offers: bool = False) -> None:
     """Point out the requested datasets that the owner's data policy withholds from a version."""
     option = folder_option(version.device.proplet) + call.target_flags
-    for note in project_decisions.describe_data_policy(version, option):
+    for note in project_decisions.describe_data_policy(version, option, shows_offers=shows_offers):
         call.out.note(note)

@@ -24,10 +24,12 @@ from roost.site.device.alert_channels import (
     read_alert_settings,
 )
 from roost.site.device.budgets import BudgetStatus, read_budgets
+from roost.site.device.consent_requests import RequestGroup, list_waiting_groups
 from roost.site.device.device_problems import LocalProblem, find_input_problems
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_terms import Blocker, find_blocked_approvals
+from roost.site.device.site_trust import describe_trust
 
 _JOB_PAUSE_S: Final = 15.0
 """How long a short task still counts as running, because a fit is a series of such tasks."""
@@ -41,17 +43,21 @@ class DeviceStatus:
         name: The proplet's id.
         is_running: Whether its proplet runs.
         waiting: The versions of projects that wait for the owner's decision.
+        requests: The requests for consent that wait for the owner's decision.
+        trust: What the owner's trust in the site allows, or None without such trust.
         blocked: The terms that keep approved projects waiting for the owner.
         running: The tasks that read a dataset or the local broker now. Programs have their names.
         last_used: The last task that read each dataset that no task reads now.
         budgets: The privacy budgets of its datasets.
         problems: Its open problems.
-        alert_channels: The names of the channels that announce a waiting project.
+        alert_channels: The names of the channels that announce what waits for the owner.
     """
 
     name: str
     is_running: bool
     waiting: tuple[Version, ...]
+    requests: tuple[RequestGroup, ...]
+    trust: str | None
     blocked: tuple[Blocker, ...]
     running: tuple[DataUse, ...]
     last_used: tuple[DataUse, ...]
@@ -76,7 +82,8 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
         activity = read_activity(proplet.state)
     except OSError as error:
         raise UsageError(f"cannot read {error.filename}: {error.strerror}; try sudo") from error
-    versions = DeviceProjects(proplet).versions()
+    device = DeviceProjects(proplet)
+    versions = device.versions()
     current = [version for version in versions if not version.is_superseded]
     budgets, alerts = read_budgets(proplet), read_alert_settings(proplet)
     names = _name_programs(versions)
@@ -87,6 +94,8 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
         proplet.name,
         is_running,
         waiting=tuple(version for version in current if version.state is ProjectState.PENDING),
+        requests=tuple(list_waiting_groups([device])),
+        trust=describe_trust(proplet),
         blocked=tuple(find_blocked_approvals(current)),
         running=tuple(_with_name(use, names) for use in running),
         last_used=tuple(_with_name(use, names) for use in last_uses if use not in running),

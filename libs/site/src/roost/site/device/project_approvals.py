@@ -15,6 +15,7 @@ from roost.client.errors import UsageError
 from roost.images.signature import InvalidKeyError, load_keys
 from roost.projects.bundle import Bundle, read_bundle
 from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.consent.store import read_records
 from roost.proplet.runtimes.program.project_records import (
     Approval,
     Decisions,
@@ -86,6 +87,11 @@ class Version:
         }
         approved = reversed(self.device.decisions().approved)
         return next((others[digest] for digest in approved if digest in others), None)
+
+    def find_other_approved(self) -> list["Version"]:
+        """Return the project's other versions that may run."""
+        same_name = (v for v in self.device.versions() if v.record.name == self.record.name)
+        return [other for other in same_name if other.is_approved and other.digest != self.digest]
 
     @property
     def is_superseded(self) -> bool:
@@ -219,8 +225,10 @@ class DeviceProjects:
         return settings
 
     def find_last_reviewed(self, name: str | None) -> str | None:
-        """Return the digest reviewed last, if any. With a name, skip those of other projects."""
+        """Return the digest reviewed last. With a name, skip other projects and requests."""
         others = {v.digest for v in self.versions() if name not in (None, v.record.name)}
+        with as_usage_error():
+            others.update(read_records(self.proplet.state) if name else ())
         return next((d for d in reversed(self.decisions().reviewed) if d not in others), None)
 
     def mark_reviewed(self, digest: str) -> None:

@@ -21,6 +21,7 @@ from roost.site.device.allowed_programs import (
     describe_missing_sandbox,
     require_consent_if_unsandboxed,
 )
+from roost.site.device.consent_terms import remove_reader
 from roost.site.device.decision_history import noting
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
@@ -102,7 +103,7 @@ class Review:
         needs_consent: Whether the version may get no sandbox, so that it runs only with
             `no_sandbox`.
         lacks_consent: Whether it needs that consent, and is approved without it.
-        offers: The existing terms that the owner can give the version.
+        offers: The terms that an approval adds to the datasets with own terms.
     """
 
     version: Version
@@ -169,14 +170,14 @@ def approve_reviewed(
     digest: str,
     plan: str,
     inherited: str,
+    terms: str,
     *,
     note: str | None = None,
     no_sandbox: bool = False,
-    terms: str | None = None,
 ) -> Version:
     """Approve exactly what a `Review` showed, without waiting for the installation.
 
-    With the review's `terms`, the version also gets the terms that the review offered.
+    The version also gets the review's `terms`. Repeating the call changes nothing.
 
     Raises:
         UsageError: If the owner was not shown that, or the approval needs another choice.
@@ -184,6 +185,8 @@ def approve_reviewed(
     version = _get_version(device, digest)
     if version.digest not in device.decisions().shown_plans:
         raise UsageError(f"cannot approve {version}: review it first")
+    if _is_approved_as_shown(version, plan, no_sandbox=no_sandbox):
+        return version
     proposal = version.find_reviewed_plan()
     shown = proposal.plan if proposal else version.record.plan
     if not version.read().manifest.requirements:
@@ -205,10 +208,19 @@ def approve_reviewed(
         )
     approval = add_sandbox_consent(None, device, approval, is_given=no_sandbox)
     with noting(note):
-        if terms is not None:
-            grant_reviewed_terms(device, digest, terms)
+        grant_reviewed_terms(device, digest, terms)
         device.approve(version.digest, approval.model_copy(update={"plan": plan}))
     return _get_version(device, digest)
+
+
+def _is_approved_as_shown(version: Version, plan: str, *, no_sandbox: bool) -> bool:
+    """Return whether a form was submitted before, so that no further approval is needed."""
+    own = version.device.decisions().approved.get(version.digest)
+    if own is None or not version.is_approved or (own.plan, own.no_sandbox) != (plan, no_sandbox):
+        return False
+    is_missing_sandbox = bool(describe_missing_sandbox(version.device.find_missing_sandbox()))
+    lacks_consent = not no_sandbox and is_missing_sandbox
+    return not (lacks_consent or any(blocker.is_offered for blocker in find_blockers(version)))
 
 
 def grant_reviewed_terms(
@@ -217,7 +229,7 @@ def grant_reviewed_terms(
     """Give a version exactly the terms that a `Review` offered, or raise `UsageError`."""
     version = _get_version(device, digest)
     offers = find_offers(version)
-    if terms != digest_offers(offers):
+    if offers and terms != digest_offers(offers):
         raise UsageError(
             f"the terms for {version} have changed since the review; review the project again"
         )
@@ -228,8 +240,11 @@ def grant_reviewed_terms(
 
 def reject_project(device: DeviceProjects, digest: str, *, note: str | None = None) -> Version:
     """Reject a waiting version, or withdraw an approved one and so stop its processes."""
+    digest = _get_version(device, digest).digest
     with noting(note):
-        device.reject(_get_version(device, digest).digest)
+        device.reject(digest)
+        with suppress(UsageError):  # Invalid terms must not prevent a withdrawal.
+            remove_reader(device.proplet, f"sha256:{digest}")
     return _get_version(device, digest)
 
 
@@ -338,14 +353,14 @@ def describe_no_plan(version: Version) -> str:
 
 
 def describe_data_policy(
-    version: Version, option: str, *, in_form: bool = False
+    version: Version, option: str, *, shows_offers: bool = False
 ) -> Iterator[NoteLike]:
     """Yield notes on the terms that apply to a version.
 
     Args:
         version: The version.
         option: The option that selects its device in a command.
-        in_form: Whether the notes precede a checkbox for the review's offers.
+        shows_offers: Whether the owner is also shown the terms that an approval adds.
     """
     if version.record.network:
         for dataset in find_restricted_datasets(version):
@@ -354,9 +369,7 @@ def describe_data_policy(
                 "whatever limits the data policy sets"
             )
     for blocker in find_blockers(version):
-        if in_form and blocker.is_offered:
-            yield f"{blocker.reason}. To allow that, select the checkbox below"
-        else:
+        if not (shows_offers and blocker.is_offered):
             yield Note.warning(blocker.describe(option))
     for dataset in find_budgeted_datasets(version):
         yield (

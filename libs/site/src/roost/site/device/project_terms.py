@@ -1,4 +1,4 @@
-"""Which datasets' terms block a project, and which existing terms it can be given (OWNER-016)."""
+"""Which datasets' terms block a project, and which terms its approval adds (OWNER-016)."""
 
 import hashlib
 import json
@@ -11,26 +11,41 @@ from pathlib import Path
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.mounts import find_binding_mounts, find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
+from roost.proplet.core.effective_terms import has_own_terms
+from roost.protocol.task.consent import ConsentRequest
 from roost.protocol.task.projects import SHORT_DIGITS
-from roost.site.device.mount_rules import copy_grants, read_rules, select_training_terms
+from roost.site.device.consent_decisions import DeviceConsents
+from roost.site.device.consent_terms import plan_consent
+from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import Version
+from roost.site.device.term_entries import select_training_terms
 
 
 @dataclass(frozen=True)
 class TermsOffer:
-    """Existing terms of a dataset that the owner can give to a version of a project.
+    """The terms on which an approval lets a version of a project read a dataset with own terms.
 
     Attributes:
         dataset: The dataset's name.
-        source: The approved version that has the terms, or None for the built-in training guest.
+        source: The approved version that has the terms, or None.
         grants: The entries to copy.
         existing: The dataset's entries that already admit the version, and continue to apply.
+        is_copy: Whether the terms are the source's or, without a source, built-in training's.
+            Otherwise they repeat the dataset's strictest sums, partners and requesters.
     """
 
     dataset: str
     source: Version | None
     grants: tuple[DataAccessGrant, ...]
     existing: tuple[DataAccessGrant, ...]
+    is_copy: bool = True
+
+    @property
+    def title(self) -> str:
+        """The origin of the terms, as a noun phrase."""
+        if not self.is_copy:
+            return "the dataset's strictest terms"
+        return f"the same terms as {self.source or 'built-in training'}"
 
 
 @dataclass(frozen=True)
@@ -77,29 +92,45 @@ def find_blocked_approvals(versions: Iterable[Version]) -> list[Blocker]:
     """Return what blocks the versions that are approved and that no newer version supersedes."""
     approved = (v for v in versions if v.is_approved)
     with suppress(UsageError):  # Invalid terms must not prevent a listing or a withdrawal.
-        return [blocker for v in approved if not v.is_superseded for blocker in find_blockers(v)]
+        blockers = (b for v in approved if not v.is_superseded for b in find_blockers(v))
+        return [blocker for blocker in blockers if not _is_withdrawn(blocker)]
     return []
 
 
+def _is_withdrawn(blocker: Blocker) -> bool:
+    """Return whether the owner took the version off the dataset, and so need not be asked."""
+    version = blocker.version
+    request = ConsentRequest(dataset=blocker.dataset, subject=f"sha256:{version.digest}")
+    withdrawals = DeviceConsents(version.device.proplet).decisions().withdrawals
+    return any(withdrawal.concerns(request) for withdrawal in withdrawals)
+
+
 def find_offers(version: Version) -> tuple[TermsOffer, ...]:
-    """Return the last approved version's terms, or else a blocking dataset's training terms."""
-    grants, last = read_rules(version.device.proplet.rules), version.find_last_approved()
-    offers = dict[str, TermsOffer]()
+    """Return the terms that an approval adds to each requested dataset that has own terms."""
+    last = version.find_last_approved()
+    terms = sorted(_read_binding_terms(version).items())
+    return tuple(filter(None, (_find_offer(version, last, entries) for _, entries in terms)))
 
-    def offer(dataset: str, source: Version | None, copied: Sequence[DataAccessGrant]) -> None:
-        existing = (g for g in grants if g.mount == dataset and g.admits(version.digest))
-        offers[dataset] = TermsOffer(dataset, source, tuple(copied), tuple(existing))
 
-    earlier = [grant for grant in grants if last and last.digest in grant.images]
-    named = {grant.mount for grant in grants if version.digest in grant.images and _sends([grant])}
-    for dataset in sorted({grant.mount for grant in earlier} - named):
-        offer(dataset, last, [grant for grant in earlier if grant.mount == dataset])
-    for dataset, entries in _read_binding_terms(version).items():
-        is_solved = dataset in offers and _sends(offers[dataset].grants)
-        needs_terms = not is_solved and _is_blocked(version, entries)
-        if needs_terms and (training := _select_usable_terms(entries)):
-            offer(dataset, None, training)
-    return tuple(offers.values())
+def _find_offer(
+    version: Version, last: Version | None, entries: Sequence[DataAccessGrant]
+) -> TermsOffer | None:
+    """Return the last version's terms, or else the training terms, or else the strictest ones."""
+    dataset, existing = entries[0].mount, tuple(e for e in entries if e.admits(version.digest))
+    is_named = _sends(entry for entry in entries if version.digest in entry.images)
+    earlier = tuple(e for e in entries if last and last.digest in e.images and not is_named)
+    inherited = TermsOffer(dataset, last, earlier, existing) if earlier else None
+    if _sends(earlier) or not _is_blocked(version, entries):
+        return inherited
+    if training := _select_usable_terms(entries):
+        return TermsOffer(dataset, None, tuple(training), existing)
+    request = ConsentRequest(dataset=dataset, subject=f"sha256:{version.digest}")
+    try:
+        planned = plan_consent(version.device.proplet, request)
+    except UsageError:  # The blocker's command lets the owner choose the terms.
+        return inherited
+    # The last version's entries send nothing, but their limits must continue to bind.
+    return TermsOffer(dataset, None, (*planned, *earlier), existing, is_copy=False)
 
 
 def digest_offers(offers: Iterable[TermsOffer]) -> str:
@@ -139,7 +170,10 @@ def _copy(version: Version, grants: Sequence[DataAccessGrant]) -> None:
 
 
 def _read_binding_terms(version: Version) -> dict[str, list[DataAccessGrant]]:
-    """Return the entries of the requested datasets, and of those that share files with them."""
+    """Return the own terms of the requested datasets, and of those that share files with them.
+
+    The default terms admit every approved project, so they never bind it.
+    """
     proplet, terms = version.device.proplet, dict[str, list[DataAccessGrant]]()
     grants, names = read_rules(proplet.rules), set(version.record.datasets)
     try:
@@ -151,7 +185,7 @@ def _read_binding_terms(version: Version) -> dict[str, list[DataAccessGrant]]:
     for grant in grants:
         if grant.mount in names:
             terms.setdefault(grant.mount, []).append(grant)
-    return terms
+    return {dataset: entries for dataset, entries in terms.items() if has_own_terms(entries)}
 
 
 def _sends(entries: Iterable[DataAccessGrant]) -> bool:
@@ -181,19 +215,17 @@ def _choose_fix(
     """Return the purpose and the words of the command that lets a version use a dataset."""
     image = f"sha256:{version.digest}"
     allow = ("roost", "data", "allow", "--dataset", entries[0].mount, "--image", image)
-    if offer is None:
+    is_covered = is_covered_by_another_decision(version)
+    if offer is None or (is_covered and not offer.is_copy):
         purpose = "To let it train on the data"
         if any(entry.settings_json or entry.numbers for entry in entries):
             purpose += ", without the other programs' limits on columns and results"
         return purpose, (*allow, "--training", *_list_limit_flags(entries))
-    terms = f"the terms of {offer.source}" if offer.source else "the dataset's training terms"
-    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS]]
-    if is_covered_by_another_decision(version):
-        return f"To give it {terms}", (*words, "--training-terms")
-    words.append("--same-data-policy" if offer.source else "--training-terms")
-    if approval := version.approval:
-        words += approval.grant_flags
-    return f"To approve it with {terms}", tuple(words)
+    words = ("roost", "program", "approve", version.digest[:SHORT_DIGITS])
+    if is_covered:  # An approval of its own would outlast the owner's trust.
+        return f"To give it {offer.title}", (*words, "--training-terms")
+    flags = approval.grant_flags if (approval := version.approval) else ()
+    return f"To approve it with {offer.title}", (*words, *flags)
 
 
 def _list_limit_flags(entries: Sequence[DataAccessGrant]) -> Iterator[str]:

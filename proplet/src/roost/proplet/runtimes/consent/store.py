@@ -19,6 +19,7 @@ from roost.proplet.runtimes.stored_files import read_stored
 from roost.protocol.task.consent import MAX_CONSENTS, ConsentRequest, ConsentState
 
 DECISIONS_FILE_NAME: Final = "consent-decisions.json"
+_RECORDS_FILE_NAME: Final = "consent-requests.json"
 _MAX_ALIASES: Final = 2
 _MAX_REQUESTERS: Final = 32
 _MAX_WITHDRAWALS: Final = MAX_CONSENTS - MAX_REQUESTS * (1 + _MAX_ALIASES)
@@ -34,6 +35,11 @@ class StoredRequest(NamedTuple):
     state: ConsentState
 
 
+def read_records(state_dir: Path) -> dict[str, ConsentRecord]:
+    """Return a proplet's requests by id. Raise `ProjectError` if they are unreadable."""
+    return read_stored(state_dir / _RECORDS_FILE_NAME, ReceivedRequests, _REPAIR).requests
+
+
 class ConsentStore:
     """The requests for consent that a proplet has received, and its owner's decisions.
 
@@ -47,7 +53,7 @@ class ConsentStore:
 
     def __init__(self, state_dir: Path, coverage: Callable[[ConsentRequest], Coverage]) -> None:
         """Locate the store without creating it. `coverage` consults the terms in force."""
-        self.records_file = state_dir.absolute() / "consent-requests.json"
+        self.records_file = state_dir.absolute() / _RECORDS_FILE_NAME
         self.decisions_file = state_dir.absolute() / DECISIONS_FILE_NAME
         self._coverage, self._lock = coverage, threading.Lock()
 
@@ -109,7 +115,7 @@ class ConsentStore:
         return opened
 
     def _records(self) -> dict[str, ConsentRecord]:
-        return read_stored(self.records_file, ReceivedRequests, _REPAIR).requests
+        return read_records(self.records_file.parent)
 
     def _assess(
         self, key: str, record: ConsentRecord, decisions: ConsentDecisions
