@@ -374,6 +374,20 @@ def test_record_names_the_senders_and_describes_the_terms(owner, clinic, roost):
     assert project in terms["description"]
 
 
+def test_a_purpose_and_a_project_are_withdrawn_on_the_datasets_page(owner, clinic, roost):
+    """OWNER-043, OWNER-044."""
+    roost("data", "allow", *SCANS, "--training")
+    roost("program", "approve", digest := clinic.send(READS_SCANS), "--training-terms")
+    assert f"Withdraw consent to the project study {digest[:12]}" in text_of(owner.get("datasets"))
+    form = {"dataset": "scans", "subject": "auc", "note": "vote 7"}
+    first, second = (text_of(owner.post("withdraw", form)) for _ in range(2))
+    assert "AUC histograms may no longer read 'scans'" in first
+    assert (first, "Withdraw consent to AUC" in first) == (second, False)
+    assert "vote 7" in text_of(owner.get("history"))
+    owner.post("reject", {"digest": digest})
+    assert digest[:12] not in text_of(owner.get("datasets")) + roost("data", "policy").out
+
+
 def test_review_names_the_command_that_starts_a_stopped_device(enrolled, monkeypatch, tmp_path):
     monkeypatch.setattr(start_advice, "SYSTEMD_UNIT_DIR", tmp_path)
     device_ = SimpleNamespace(proplet=require_enrolled_device(enrolled))

@@ -1,26 +1,24 @@
 """`roost data allow --trees` writes terms that the preflight and the guest both accept."""
 
 import json
+import re
 import shlex
-from unittest.mock import patch
+from dataclasses import fields
 
 import pytest
-from roost.chassis.transfer.blobs import file_sha256
-from roost.client_wasm import (
-    guest_digest,
-    released_guests,
-    released_stats_guests,
-    stats_guest_digest,
-)
-from roost.proplet.core.data_guard import MountRules, announce_policies
+from roost.chassis.installed_purposes import load_purposes
+from roost.client_wasm import guest_digest, stats_guest_digest
+from roost.proplet.core.mount_rules import MountRules
+from roost.proplet.core.terms_announcement import announce_terms
 from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence, PresenceStatus
-from roost.site.device import mount_rules
 from roost.site.device.mount_rules import read_rules
 from roost.stats.options import Options
 from roost.stats.policies import Policies
 
 STATISTICS, TRAINING = (f"blob:operator/{d}" for d in (stats_guest_digest(), guest_digest()))
+PURPOSES = load_purposes()
+RELEASED = next(iter(PURPOSES["trees"].released))
 PARTNER = f"b:{'0' * 32}"
 
 
@@ -36,11 +34,10 @@ def owner(roost, state, file):
 
 
 def presence_of(file):
-    rules = MountRules(read_rules(file))
+    terms = announce_terms(MountRules(read_rules(file), catalog=PURPOSES), {"t": ["t"]})
     return Presence(
         proplet_id="a", status=PresenceStatus.ONLINE, boot_id="b", mounts=("t",),
-        runtimes=("sums", "sums-int32"), guarded=tuple(rules.guarded), readers=rules.readers,
-        policies=announce_policies({"t": rules.guard(["t"])}),
+        runtimes=("sums", "sums-int32"), **{f.name: getattr(terms, f.name) for f in fields(terms)},
     )  # fmt: skip
 
 
@@ -52,15 +49,15 @@ def refusal(file, devices="abc", sum_of=3, columns=()):
 
 
 def guard_of(file, digest):
-    return MountRules(read_rules(file)).guard(["t"]).admit(digest)
+    return MountRules(read_rules(file), catalog=PURPOSES).guard(["t"]).admit(digest)
 
 
 @pytest.mark.parametrize("terms", ["stats allow", "data allow --training", "data allow --sum-of 3"])
-def test_earlier_terms_need_the_command_that_the_refusal_names(owner, file, terms):
+def test_other_terms_do_not_cover_trees_until_the_owner_allows_them(owner, file, terms):
     """STAT-096."""
-    assert refusal(file) is None
     assert owner(f"{terms} --dataset t").code == 0
-    command = refusal(file).split("`")[1].removeprefix("roost ")
+    assert presence_of(file).allows_purpose("t", "trees") is False
+    command = "data allow --dataset t --trees"
     done = owner(command)
     assert (done.code, refusal(file)) == (0, None)
     assert "what leaves" in done.out
@@ -76,9 +73,8 @@ def test_earlier_terms_need_the_command_that_the_refusal_names(owner, file, term
 @pytest.mark.parametrize("topic", ["stats/#", "#"], ids=["command", "handwritten"])
 def test_the_terms_for_an_earlier_guest_bind_trees(owner, file, topic):
     """STAT-097."""
-    released = next(iter(released_stats_guests()))
     file.write_text(
-        f'[[allow]]\nmount = "t"\nimages = ["sha256:{released}"]\ntopics = ["{topic}"]\n'
+        f'[[allow]]\nmount = "t"\nimages = ["sha256:{RELEASED}"]\ntopics = ["{topic}"]\n'
         f'sum_of = 4\npartners = ["{PARTNER}"]\nrequesters = ["ana"]\n'
         'settings = { columns = ["x"], min_subset = 9 }\n'
     )
@@ -89,9 +85,6 @@ def test_the_terms_for_an_earlier_guest_bind_trees(owner, file, topic):
         assert {grant.requesters for grant in guard.mounts["t"]} - {None} == {("ana",)}
     assert "the column 'y'" in refusal(file, "abcd", 4, ["x", "y"])
     assert refusal(file, "abcd", 4, ["x"]) is None
-    # The earlier guest would refuse every query if it saw the unknown analysis.
-    policy = guard_of(file, released).environment({}, "a")["ROOST_POLICY"]
-    assert json.loads(policy) == [{"columns": ["x"], "min_subset": 9}]
 
 
 def test_trees_do_not_change_which_statistics_are_allowed(owner, file):
@@ -99,7 +92,7 @@ def test_trees_do_not_change_which_statistics_are_allowed(owner, file):
         devices = [presence_of(file).model_copy(update={"proplet_id": name}) for name in "abc"]
         return Policies.select(devices, Options(data="t")).refusing([analysis])
 
-    owner("data allow --dataset t --trees")
+    owner("data allow --dataset t --trees --sum-of 3")
     assert refusing("describe")
     owner("stats allow --dataset t --analyses describe")
     assert (refusing("describe"), refusing("glm"), refusal(file)) == ("", "a, b, c", None)
@@ -138,14 +131,15 @@ def test_restricted_columns_need_no_option_if_training_is_allowed(owner):
     assert owner("data allow --dataset t --trees").code == 0
 
 
-def test_the_note_names_both_entries_to_withdraw(owner):
-    done = owner("data allow --dataset t --trees")
-    assert f'["trees"]` and the one for sha256:{guest_digest()}' in done.err
+def test_the_note_names_the_command_that_undoes_the_consent(owner, file):
+    done = owner("data allow --dataset t --trees --sum-of 3")
+    assert owner(re.search("`roost (data withdraw .*?)`", done.err)[1]).code == 0
+    assert presence_of(file).purposes_of("t") == {}
 
 
 def test_an_earlier_training_guest_passes_on_its_terms(owner, file):
     """STAT-097."""
-    write_entry(file, file_sha256(released_guests()[0]))
+    write_entry(file, list(PURPOSES["training"].released)[-2])
     assert (owner("data allow --dataset t --trees").code, refusal(file)) == (0, None)
     assert guard_of(file, guest_digest()).sum_of == 0
 
@@ -177,7 +171,7 @@ def test_both_commands_report_terms_that_bind_statistics(owner):
     assert f"are stricter: {limit}" in owner("stats allow --dataset t").out
 
 
-@pytest.mark.parametrize("digest", [stats_guest_digest(), *released_stats_guests()][:2])
+@pytest.mark.parametrize("digest", [stats_guest_digest(), RELEASED])
 def test_an_entry_without_settings_still_allows_statistics(owner, file, digest):
     """STAT-097."""
     write_entry(file, digest, "sum_of = 3")
@@ -190,38 +184,25 @@ def test_an_entry_without_settings_still_allows_statistics(owner, file, digest):
     assert (owner("data allow --dataset t --trees").code, file.read_bytes()) == (0, written)
 
 
-def test_renewing_statistics_keeps_the_consent_to_trees_and_its_terms(owner, file):
-    """The device chooses the current guest once any entry allows it (STAT-097)."""
-    released = next(iter(released_stats_guests()))
-    entry = f'[[allow]]\nmount = "t"\nimages = ["sha256:{released}"]\n'
+def test_statistics_replace_a_released_digest_and_leave_the_trees_alone(owner, file):
+    """STAT-097, OWNER-041."""
+    entry = f'[[allow]]\nmount = "t"\nimages = ["sha256:{RELEASED}"]\n'
     file.write_text(
         f'{entry}topics = ["stats/#"]\nsum_of = 3\nsettings = {{ min_subset = 9 }}\n'
         f'{entry}topics = ["fl/#"]\nsum_of = 4\npartners = ["{PARTNER}"]\n'
         'settings = { analyses = ["trees"] }\n'
     )
-    with patch.object(mount_rules, "write_atomic", wraps=mount_rules.write_atomic) as write:
-        renewed = owner("stats allow --dataset t")
-    assert (renewed.code, write.call_count) == (0, 1)
-    assert "the terms for trees now also cover" in renewed.out + renewed.err
-    guard = guard_of(file, stats_guest_digest())
-    assert (guard.sum_of, guard.partners) == (4, (PARTNER,))
-    assert {"analyses": ["trees"]} in [grant.settings for grant in guard.mounts["t"]]
+    _, trees = read_rules(file)
+    assert owner("stats allow --dataset t").code == 0
+    statistics, unchanged = read_rules(file)
+    assert (statistics.images, unchanged) == ({PURPOSES["statistics"].image}, trees)
+    assert statistics.settings == {"min_subset": 9}
 
 
-def test_renewing_statistics_keeps_the_terms_of_a_handwritten_entry(owner, file):
+def test_statistics_keep_the_terms_of_a_handwritten_entry(owner, file):
     """STAT-097."""
-    write_entry(file, next(iter(released_stats_guests())), "sum_of = 7")
-    assert "handwritten terms now also cover" in owner("stats allow --dataset t").err
-    renewed = [g for g in mount_rules.read_rules(file) if g.admits(stats_guest_digest())]
-    assert max(grant.sum_of for grant in renewed) == 7
+    write_entry(file, RELEASED, "sum_of = 7")
+    assert "at least 7 devices" in owner("stats allow --dataset t").out
+    assert guard_of(file, stats_guest_digest()).sum_of == 7
     written = file.read_bytes()
     assert (owner("stats allow --dataset t").code, file.read_bytes()) == (0, written)
-
-
-def test_renewing_trees_keeps_the_guest_of_a_running_fit(owner, file):
-    """STAT-097."""
-    released = next(iter(released_stats_guests()))
-    write_entry(file, released, 'sum_of = 4\nsettings = { analyses = ["trees"] }')
-    assert owner("data allow --dataset t --trees").code == 0
-    (trees,) = (grant for grant in mount_rules.read_rules(file) if grant.settings)
-    assert (trees.images, trees.sum_of) == ({released, stats_guest_digest()}, 4)

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 from roost.chassis.installed_purposes import load_purposes
-from roost.client_wasm import guest_digest, guest_path, released_guests
+from roost.client_wasm import guest_digest, guest_path
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
 from roost.proplet.core.mount_rules import MountRules
@@ -25,6 +25,9 @@ from tests.support.cli import CommandResult
 from tests.support.tutorial import Page
 
 A = "a" * 64
+TRAINING = load_purposes()["training"]
+RELEASED = [f"sha256:{digest}" for digest in TRAINING.released]
+"""The released training guests, oldest first."""
 Roost = Callable[..., CommandResult]
 MakeBroker = Callable[..., Mosquitto]
 
@@ -51,7 +54,8 @@ def test_allow_writes_a_valid_grant_and_is_idempotent(
     assert place.read_bytes() == written
     assert roost(*args, "--topic", "t", "--reports").code == 0
     more = read_grants("m", place.read_bytes())
-    assert more[1] == DataAccessGrant("fruit", frozenset({guest_digest()}), ("t",), reports=True)
+    purposes = frozenset({TRAINING.image, load_purposes()["auc"].image})
+    assert more[1] == DataAccessGrant("fruit", purposes, ("t",), reports=True)
 
 
 def test_sum_of_restricts_output_to_secure_sums(roost: Roost, state: StateDir, place: Path) -> None:
@@ -139,7 +143,7 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
     rows = roost("data", "policy", "--json", "--state", state.root).json
     assert rows == [
         {"proplet": "p1", "mount": "fruit", "images": "any", "topics": "any", "reports": True,
-         "guarded": False}
+         "guarded": False, "terms": "trusted"}
     ]  # fmt: skip
     place.write_text(
         f"[[allow]]\nmount = 'loft'\nimages = []\ntopics = []\n"
@@ -205,7 +209,7 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
 ) -> None:
     monkeypatch.setenv("ROOST_MDNS", "off")
     url = make_broker().url
-    *_, released = released_guests()
+    released = RELEASED[0]
     at = ["--state", state.root]
     allow = ["data", "allow", *at, "--on", "p1", "--dataset", "fruit"]
     assert roost(*allow, "--image", released, "--topic", "out/+/p1").code == 0
@@ -219,10 +223,7 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
     assert f"`{fix}`" in said
     assert roost(*shlex.split(fix)[1:], *at).code == 0
     assert found() == []
-    assert [guest_digest() in grant.images for grant in read_grants("m", place.read_bytes())] == [
-        False,
-        True,
-    ]
+    assert [grant.images for grant in read_rules(place)] == [{TRAINING.image}]
 
 
 @pytest.mark.parametrize(
@@ -234,13 +235,14 @@ def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
     assert roost(*allow, "--image", "program:other", "--topic", "other/#").code == 0
     refused = roost(*allow, "--renew")
     assert (refused.code, "nothing to renew" in refused.err) == (2, True)
-    assert roost(*allow, "--image", released_guests()[-1], *terms).code == 0
+    assert roost(*allow, "--image", RELEASED[0], *terms).code == 0
     assert roost(*allow, "--renew", *terms).code == 2
     assert "may now" in roost(*allow, "--renew", "--image", f"sha256:{A}").out
     assert "could already" in roost(*allow, "--renew", "--image", f"sha256:{A}").out
     _, earlier, renewed = read_grants("m", place.read_bytes())
     assert renewed == replace(earlier, images=frozenset({A}))
     assert "copying samples into its update" in roost(*allow, "--renew").err
+    assert read_rules(place)[1] == replace(earlier, images=frozenset({TRAINING.image}))
 
 
 def test_data_sent_lists_egress_records_sums_and_log_gaps(roost: Roost, state: StateDir) -> None:
@@ -329,11 +331,12 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
     page.check("trees", run(blocks["trees"]))
     _, statistics, _, trees = read_rules(rules)
     assert (trees.settings, trees.requesters) == ({"analyses": ["trees"]}, ("ben",))
-    assert (trees.images <= statistics.images, statistics.requesters) == (True, ("ben",))
+    assert statistics.requesters == ("ben",)
     assert "# ours" in rules.read_text()
     assert "no device is enrolled" in roost("data", "policy", "--dir", "typo").err
     (device / "data/cohort").mkdir()
-    for line in (blocks["remove a dataset"] + blocks["decision history"]).splitlines():
+    steps = ("withdraw", "remove a dataset", "decision history")
+    for line in "".join(blocks[step] for step in steps).splitlines():
         assert roost(*shlex.split(line)[1:], "--dir", device).code == 0
     assert "the study has ended" in Path("record.csv").read_text("utf-8")
 
@@ -342,13 +345,13 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
 def test_renewing_copies_the_newest_terms_in_one_write(roost, state, place, is_widened):
     """An older guest's topics and reports do not return, but its limits still bind."""
     allow = ["data", "allow", "--state", state.root, "--on", "p1", "--dataset", "fruit"]
-    newer, older, *_ = released_guests()
+    older, newer, *_ = RELEASED
     wide, narrow = (newer, older) if is_widened else (older, newer)
     roost(*allow, "--image", wide, "--topic", "fl/#", "--topic", "lab/#", "--reports")
     roost(*allow, "--image", narrow, "--topic", "fl/#", "--requester", "ana")
     with patch.object(mount_rules, "write_atomic", wraps=mount_rules.write_atomic) as write:
         assert (roost(*allow, "--renew").code, write.call_count) == (0, 1)
-    renewed = [grant for grant in read_rules(place) if grant.admits(guest_digest())]
+    renewed = [grant for grant in read_rules(place) if TRAINING.image in grant.images]
     assert any("lab/#" in grant.topics for grant in renewed) == is_widened
     assert any(grant.reports for grant in renewed) == is_widened
     assert ("ana",) in {grant.requesters for grant in renewed}

@@ -5,8 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.cli.commands.datasets import stats_allow
-from roost.client_wasm import released_guests, released_stats_guests
+from roost.chassis.installed_purposes import load_purposes
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
@@ -17,6 +16,8 @@ from tests.support.cli import CommandResult
 
 Roost = Callable[..., CommandResult]
 P1, P2, P3, NEW_P2 = (f"p{n}:{digit * 32}" for n, digit in zip("1232", "abcd", strict=True))
+STATISTICS = load_purposes()["statistics"].image
+DEFAULTS = {"min_count": 5, "min_subset": 5}
 
 
 @pytest.fixture
@@ -32,8 +33,7 @@ def run(roost: Roost, state: StateDir, rules: Path) -> Roost:
 
 
 @pytest.fixture
-def allow(run: Roost, monkeypatch: pytest.MonkeyPatch) -> Roost:
-    monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "1" * 64)
+def allow(run: Roost) -> Roost:
     return lambda *args: run("stats", "allow", "--dataset", "patients", *args)
 
 
@@ -44,12 +44,8 @@ def grants(rules: Path) -> tuple[DataAccessGrant, ...]:
 def test_the_defaults_require_sums_and_warn_of_missing_partners(allow: Roost, rules: Path) -> None:
     done = allow()
     [grant] = grants(rules)
-    assert (grant.images, grant.topics, grant.sum_of) == (
-        {"1" * 64, *released_stats_guests()},
-        ("stats/#",),
-        3,
-    )
-    assert grant.settings == {"min_subset": 5}
+    assert (grant.images, grant.topics, grant.sum_of) == ({STATISTICS}, ("stats/#",), 3)
+    assert grant.settings == DEFAULTS
     assert "no results for this device alone" in done.out
     assert "without --partner, the operator can isolate" in done.err
     written = rules.read_bytes()
@@ -57,18 +53,18 @@ def test_the_defaults_require_sums_and_warn_of_missing_partners(allow: Roost, ru
 
 
 def test_repeating_the_command_changes_only_the_given_terms(
-    allow: Roost, run: Roost, rules: Path, monkeypatch: pytest.MonkeyPatch
+    allow: Roost, run: Roost, rules: Path
 ) -> None:
     allow("--partner", f"{P1}\n{P2},{P3}", "--columns", "age, größe", "--sum-of", 4, "--epsilon", 2)
     rules.write_text(rules.read_text("utf-8") + "# Reviewed in May.\n", "utf-8")
     run("data", "allow", "--dataset", "patients", "--image", "program:x", "--sum-of", 3)
-    monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "2" * 64)
     assert allow("--min-subset", 3, "--per-device", "--partner", NEW_P2).code == 0
     grant, other = grants(rules)
-    assert (other.images, grant.images) == ({"program:x"}, {"2" * 64, *released_stats_guests()})
+    assert (other.images, grant.images) == ({"program:x"}, {STATISTICS})
     assert (grant.partners, grant.sum_of, grant.budget.epsilon) == ((NEW_P2, P3), 4, 2)
     assert grant.settings == {
         "columns": ["age", "größe"], "min_subset": 3, "min_cell": 5, "per_device": True,
+        "min_count": 5,
     }  # fmt: skip
     assert "# Reviewed in May." in rules.read_text("utf-8")
     shown = run("data", "policy").err
@@ -77,7 +73,7 @@ def test_repeating_the_command_changes_only_the_given_terms(
     assert "every secure sum must include p2, p3" in shown
     allow("--reset")
     grant, _ = grants(rules)
-    assert (grant.partners, grant.settings, grant.budget.epsilon) == ((), {"min_subset": 5}, 2)
+    assert (grant.partners, grant.settings, grant.budget.epsilon) == ((), DEFAULTS, 2)
 
 
 @pytest.mark.parametrize(
@@ -118,11 +114,17 @@ def test_an_inline_entry_is_edited_in_place(allow: Roost, rules: Path) -> None:
 def test_a_partner_implies_sums_and_survives_renewal(run: Roost, rules: Path) -> None:
     """SUM-070."""
     command = ("data", "allow", "--dataset", "patients")
-    run(*command, "--image", released_guests()[0], "--partner", P2)
+    run(
+        *command,
+        "--image",
+        f"sha256:{next(iter(load_purposes()['training'].released))}",
+        "--partner",
+        P2,
+    )
     assert run(*command, "--renew").code == 0
-    assert [(grant.sum_of, grant.partners) for grant in grants(rules)] == [(3, (P2,))] * 2
+    assert [(grant.sum_of, grant.partners) for grant in grants(rules)] == [(3, (P2,))]
     run(*command, "--partner", NEW_P2)
-    assert [grant.partners for grant in grants(rules)] == [(NEW_P2,)] * 2
+    assert [grant.partners for grant in grants(rules)] == [(NEW_P2,)] * len(grants(rules))
 
 
 def test_program_without_partners_gets_a_warning(allow: Roost, run: Roost) -> None:
@@ -174,13 +176,10 @@ def test_the_owner_is_warned_that_training_ignores_the_allowed_columns(
     assert "--leave-out" not in allow("--reset").err
 
 
-def test_owner_is_warned_that_requesters_do_not_cover_training(
-    allow: Roost, run: Roost, rules: Path
-) -> None:
-    warning, fix = "any user may run", 'requesters = ["ada"]'
+def test_owner_is_warned_that_requesters_do_not_cover_training(allow: Roost, run: Roost) -> None:
+    warning = "any user may run"
     assert warning not in allow("--requester", "ada").err
     notes = run("data", "allow", "--dataset", "patients", "--sum-of", 3).err
     assert warning in notes
-    assert fix in notes
-    rules.write_text(f"{rules.read_text('utf-8')}{fix}\n", "utf-8")
-    assert warning not in allow().err
+    assert "`roost data allow --on p1 --dataset patients --requester ada`" in notes
+    assert warning not in run("data", "allow", "--dataset", "patients", "--requester", "ada").err

@@ -44,6 +44,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "data add": ("photos --dataset leaves --dir north",),
     "data allow": ("--dataset fruit --training --requester ada",),
+    "data withdraw": ("--dataset fruit training",),
     "data collect": ("'pumps/#' --dataset pumps --label state",),
     "data local-broker": ("mqtt://127.0.0.1:1884 --read 'pumps/#'",),
     "data sent": ("--dir north",),

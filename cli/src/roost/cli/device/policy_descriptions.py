@@ -2,8 +2,10 @@
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
+from roost.chassis.installed_purposes import load_purposes
 from roost.proplet.core.data_grants import (
     ANY,
     DataAccessGrant,
@@ -11,29 +13,75 @@ from roost.proplet.core.data_grants import (
     min_sum_size_by_program,
     privacy_budgets_by_mount,
 )
-from roost.protocol.round.model_types.tree_terms import only_allows_trees
-from roost.protocol.task.owner_policy import partner_name
+from roost.proplet.core.effective_terms import DatasetTerms, TermsKind
+from roost.protocol.task.owner_policy import ANY_PROGRAM, partner_name
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.site.device.term_entries import is_statistics_grant, is_trees_grant
 from roost.wire.notes import Note
 
-STATISTICS_TOPICS: Final = "stats/#"
 _THRESHOLDS: Final = ("min_subset", "min_cell")
 _STATISTICS_SETTINGS: Final = {
     "analyses": "only these analyses: {}",
     "columns": "only these columns: {}",
+    "min_count": "no pooled result about fewer than {} people",
     "min_subset": "no selection or group of fewer than {} of this device's people",
     "min_cell": "no cell with fewer than {} of this device's people, unless it is empty",
 }
 
 
-def is_statistics_grant(grant: DataAccessGrant) -> bool:
-    """Return whether an entry has the form that `roost stats allow` writes."""
-    return grant.settings is not None and grant.topics == (STATISTICS_TOPICS,)
+def list_shown_grants(terms: DatasetTerms) -> list[DataAccessGrant]:
+    """Return the grants in force with one image for each built-in guest, as a person sees them."""
+    return [replace(grant, images=grant.images - grant.peers) for grant in terms.grants]
 
 
-def is_trees_grant(grant: DataAccessGrant) -> bool:
-    """Return whether an entry has the form that `roost data allow --trees` writes."""
-    return only_allows_trees(grant.settings) and not is_statistics_grant(grant)
+def list_readers(grant: DataAccessGrant) -> list[str]:
+    """Return what a grant admits, by the names that `roost data withdraw` accepts."""
+    if grant.purposes and ANY not in grant.images:
+        return [name for name, _ in grant.purposes]
+    return [format_image(image) for image in sorted(grant.images)]
+
+
+def name_reader(reader: str) -> str:
+    """Return a purpose's title in plain words, or else an image as the commands show it."""
+    purpose = load_purposes().get(reader)
+    return purpose.title if purpose else reader
+
+
+def summarize_terms(terms: DatasetTerms) -> str:
+    """Describe in one sentence which terms apply to a dataset."""
+    if terms.kind is TermsKind.TRUSTED:
+        return (
+            f"this device trusts its site, so any program may read {terms.dataset!r} and send its "
+            "content, until you set terms with `roost stats allow` or `roost data allow`"
+        )
+    readers = dict[str, None]()
+    for grant in list_shown_grants(terms):
+        condition = ""
+        if terms.kind is TermsKind.DEFAULT and grant.sum_of:
+            condition = f" in a secure sum of at least {grant.sum_of} devices"
+            condition += f" about at least {grant.min_count} people" * ((grant.min_count or 0) > 1)
+        readers |= dict.fromkeys(name_reader(name) + condition for name in list_readers(grant))
+    if terms.kind is TermsKind.OWN:
+        allowed = f"only {', '.join(readers)}" if readers else "no program"
+        return f"{terms.dataset!r} has your own terms, which allow {allowed}"
+    return (
+        f"{terms.dataset!r} has the default terms, which allow {'; '.join(readers)}. Everything "
+        "else waits for your approval"
+    )
+
+
+def describe_lost_access(before: DatasetTerms, after: DatasetTerms) -> str | None:
+    """Describe what a dataset's first own terms no longer allow; None for any other change."""
+    if before.kind is TermsKind.OWN or after.kind is not TermsKind.OWN:
+        return None
+    more = "`roost data allow` and `roost stats allow` add to them"
+    if before.kind is TermsKind.TRUSTED:
+        return f"no other program may read {after.dataset!r} now, whatever site you trust; {more}"
+    lost = [name_reader(name) for name in before.purposes if name not in after.purposes]
+    return (
+        f"these terms replace the default terms of {after.dataset!r}, which also allowed "
+        f"{', '.join((*lost, format_image(ANY_PROGRAM)))}; {more}"
+    )
 
 
 def describe_settings(grant: DataAccessGrant) -> str:
@@ -45,10 +93,14 @@ def list_setting_rules(grant: DataAccessGrant, guest: str) -> list[str]:
     """Describe an entry's settings one by one. `guest` is the words for the statistics guest."""
     settings = grant.settings or {}
     if is_trees_grant(grant):
-        return [f"{guest} computes histograms for boosted trees"]
+        limits = {key: settings[key] for key in ("columns", "min_subset") if key in settings}
+        rules = (_STATISTICS_SETTINGS[key].format(_format_value(limits[key])) for key in limits)
+        return [f"{guest} computes histograms for boosted trees", *rules]
     if is_statistics_grant(grant):
         if grant.budget is not None:  # The guest adds noise instead of applying these thresholds.
-            settings = {key: settings[key] for key in settings if key not in _THRESHOLDS}
+            settings = {
+                key: settings[key] for key in settings if key not in (*_THRESHOLDS, "min_count")
+            }
         first, *others = _describe_statistics(settings)
         return [f"{guest} answers {first}", *others]
     programs = ", ".join(map(format_image, sorted(grant.images)))
@@ -87,12 +139,15 @@ def _describe_statistics(settings: Mapping[str, Any]) -> Iterator[str]:
         yield "any analysis"
     for name, value in settings.items():
         if name in _STATISTICS_SETTINGS:
-            shown = (", ".join(map(str, value)) or "none") if isinstance(value, list) else value
-            yield _STATISTICS_SETTINGS[name].format(shown)
+            yield _STATISTICS_SETTINGS[name].format(_format_value(value))
         elif name != "per_device":
             yield f"nothing until the unknown setting {name!r} is removed"
     is_per_device = settings.get("per_device") is True
     yield f"{'also' if is_per_device else 'no'} results for this device alone"
+
+
+def _format_value(value: object) -> object:
+    return (", ".join(map(str, value)) or "none") if isinstance(value, list) else value
 
 
 def describe_partners(partners: Sequence[str]) -> str:
@@ -108,18 +163,19 @@ def describe_requesters(names: Sequence[str] | None) -> str:
     return f"only these users may ask: {', '.join(names) or 'none'}"
 
 
-def describe_requester_gap(grants: Sequence[DataAccessGrant], mount: str) -> Note | None:
-    """Describe the programs that a mount's lists of requesters do not cover; None if no gap."""
+def programs_without_requesters(grants: Sequence[DataAccessGrant], mount: str) -> list[str]:
+    """Return the programs that any user may run, although other programs have a list of users."""
     entries = [grant for grant in grants if grant.mount == mount]
     bound = {image for grant in entries if grant.requesters is not None for image in grant.images}
-    exempt = sorted({image for grant in entries for image in grant.images} - bound)
-    if not (bound and exempt) or ANY in bound:
-        return None
-    users = sorted({f'"{user}"' for grant in entries for user in grant.requesters or ()})
-    return Note.warning(
-        f"any user may run {', '.join(map(format_image, exempt))} on {mount!r}, because "
-        "a list of requesters covers only its own entry. To restrict a program, add "
-        f"`requesters = [{', '.join(users)}]` to its entry"
+    exempt = {image for grant in entries for image in grant.images} - bound
+    return sorted(exempt) if bound and ANY not in bound else []
+
+
+def describe_requester_exemption(image: str, mount: str) -> str:
+    """Describe a program that a mount's lists of requesters do not cover."""
+    return (
+        f"any user may run {format_image(image)} on {mount!r}, because a list of requesters covers "
+        "only its own program"
     )
 
 
@@ -141,18 +197,14 @@ def exempt_programs(grants: Sequence[DataAccessGrant], mount: str) -> list[str]:
     }
     if not any(programs.values()):
         return []
-    return [
-        format_image(image)
-        for image, min_devices in programs.items()
-        if not min_devices and image in can_publish
-    ]
+    return [image for image, size in programs.items() if not size and image in can_publish]
 
 
 def describe_exemption(image: str, mount: str, proplet: str) -> str:
     """Describe a program that the secure sum rule of a mount does not cover."""
     return (
-        f"{image} is not restricted to secure sums: what it reads from {mount!r} can leave "
-        f"{proplet} unmasked"
+        f"{format_image(image)} is not restricted to secure sums: what it reads from {mount!r} can "
+        f"leave {proplet} unmasked"
     )
 
 
@@ -161,14 +213,14 @@ def programs_without_partners(grants: Sequence[DataAccessGrant], mount: str) -> 
     entries = [grant for grant in grants if grant.mount == mount]
     bound = {image for grant in entries if grant.partners for image in grant.images}
     summed = {image for grant in entries if grant.sum_of for image in grant.images}
-    return list(map(format_image, sorted(summed - bound))) if bound else []
+    return sorted(summed - bound) if bound else []
 
 
 def describe_partner_exemption(image: str, mount: str, proplet: str) -> str:
     """Describe a program that the named partners of a mount do not cover."""
     return (
-        f"{image} has no partners: the operator can isolate what it reads from {mount!r} by "
-        f"summing {proplet} with devices of their own"
+        f"{format_image(image)} has no partners: the operator can isolate what it reads from "
+        f"{mount!r} by summing {proplet} with devices of their own"
     )
 
 
@@ -200,4 +252,8 @@ def format_image(image: str) -> str:
     """Return an allowed image as the commands show it."""
     if image == ANY:
         return "any"
+    if image == ANY_PROGRAM:
+        return "the programs and projects that you allowed"
+    if served := load_purposes().served_by(image):
+        return f"the {served[0].name} guest"
     return image if image.startswith(PROGRAM_SCHEME) else f"sha256:{image}"

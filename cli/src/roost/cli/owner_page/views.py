@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 
 from roost.cli.device import consent_review
 from roost.cli.device.dataset_descriptions import describe_folder
-from roost.cli.device.dataset_terms import describe_offer, describe_terms
+from roost.cli.device.dataset_terms import describe_offer, describe_terms, describe_withdrawal
 from roost.cli.device.record_descriptions import read_described_record
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import AccessGuard, Session
@@ -31,6 +31,7 @@ from roost.site.device import (
 )
 from roost.site.device.allowed_programs import read_programs
 from roost.site.device.consent_requests import RequestGroup
+from roost.site.device.consent_withdrawal import withdraw
 from roost.site.device.device_status import describe_use, folder_option, read_device_status
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
@@ -58,6 +59,7 @@ def create_app(device: LocalProplet, session: Session) -> ASGIApp:
     routes = [
         page.route("GET", "", page.show_overview),
         page.route("GET", "datasets", page.show_datasets),
+        page.route("POST", "withdraw", page.withdraw_consent, "Nothing was withdrawn"),
         page.route("GET", "removal", page.show_removal),
         page.route("POST", "remove", page.remove_dataset, "The dataset was not removed"),
         page.route("GET", "projects", page.show_projects),
@@ -153,11 +155,17 @@ class _OwnerPage:
                 "name": name,
                 "description": describe_folder(device.data / name) if name in present else None,
                 "remainder": unlisted.get(name),
-                "terms": describe_terms(grants, name, device.name, versions, present),
+                "terms": describe_terms(device, name, versions),
             }
             for name in dict.fromkeys((*present, *unlisted, *(grant.mount for grant in grants)))
         ]
         return self._render("datasets", datasets=datasets)
+
+    def withdraw_consent(self, fields: Fields) -> Response:
+        """Withdraw the consent to a purpose or a program on one dataset."""
+        dataset, subjects = fields.get("dataset", ""), [fields.get("subject", "")]
+        done = withdraw(self._device, dataset, subjects, note=fields.get("note"))
+        return self._redirect("datasets", f"Withdrew your consent: {describe_withdrawal(done)}.")
 
     def show_removal(self, fields: Fields) -> Response:
         """Ask whether to remove a dataset, and list what that deletes."""

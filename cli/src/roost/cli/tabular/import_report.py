@@ -7,6 +7,7 @@ from typing import Final
 from roost.cli.options import CommandContext
 from roost.client.formatting.column_values import format_category_counts, format_column_values
 from roost.tables import Column, ImportedTable, StoredTable
+from roost.tables.schemas.schema import MIN_CATEGORY_ROWS
 from roost.wire.quantities import format_count
 
 _MAX_LINES: Final = 15
@@ -50,13 +51,14 @@ def report_import(
         "snapshot": table.snapshot,
         "lines": table.lines and asdict(table.lines),
         "left_out": table.left_out,
+        "category_names": _list_public_names(table),
         "notes": [str(note) for note in table.notes],
     }
     notes = list(_notes(table, is_replacement=is_replacement, as_json=call.out.as_json))
     if not call.out.as_json:
         notes += [next_step] if next_step else []
         rows = list(_column_rows(table))
-        other_lines = 2 + len(notes) + _POLICY_LINES * table.features[0].is_public
+        other_lines = 3 + len(notes) + _POLICY_LINES * table.features[0].is_public
         if not all_columns and len(rows) > max(_ALWAYS_LISTED, _MAX_LINES - other_lines):
             rows = list(_group_by_type(rows))
         call.out.table(("column", "type", "values"), rows, empty="")
@@ -92,12 +94,32 @@ def _notes(table: StoredTable, *, is_replacement: bool, as_json: bool) -> Iterat
             f"the rows belong to {people}; validation splits, thresholds and epsilon apply per "
             f"person{earlier if is_replacement else ''}"
         )
-    columns = (*table.features, *table.analysis_only)
-    names = [repr(c.name) for c in columns if c.kind == "words" and not c.is_public]
-    if names and not as_json:
-        use = "the model" if isinstance(table, ImportedTable) else "statistics"
-        where = ", ".join(names)
-        yield f"the category names in {where} can leave the device and become part of {use}"
+    columns_by_names: dict[tuple[str, ...], list[str]] = {}
+    for column, names in _list_public_names(table).items():
+        columns_by_names.setdefault(tuple(names), []).append(column)
+    if columns_by_names and not as_json:
+        listed = "; ".join(
+            f"{', '.join(map(repr, names))} in {', '.join(columns)}"
+            for names, columns in columns_by_names.items()
+        )
+        yield (
+            f"these category names can leave the device, because at least {MIN_CATEGORY_ROWS} "
+            f"rows have each: {listed}"
+        )
+
+
+def _list_public_names(table: StoredTable) -> dict[str, list[str]]:
+    """Return the category names that can leave the device, by column (TABLE-011).
+
+    A dictionary's categories are omitted, because the server already has them.
+    """
+    label = [table.label.column] if isinstance(table, ImportedTable) else []
+    names = {
+        column.name: sorted(name for name, n in column.words.items() if n >= MIN_CATEGORY_ROWS)
+        for column in (*table.features, *table.analysis_only, *label)
+        if column.kind == "words" and not column.is_public
+    }
+    return {column: common for column, common in names.items() if common}
 
 
 def _describe_size(table: StoredTable) -> str:

@@ -74,7 +74,7 @@ def _check_device(call: SiteContext, device: enrolled_device.EnrolledDevice) -> 
         enrolled_device.check_crash_loops(device, now),
         enrolled_device.check_last_upgrade(device),
         enrolled_device.check_data_folder(device),
-        enrolled_device.check_guests(device),
+        enrolled_device.check_consent(device),
         programs_and_mounts.check_programs(call, device.data / PROGRAMS_FILE_NAME),
         programs_and_mounts.check_mounts(device.name, device.data),
     )

@@ -10,7 +10,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from itertools import chain
@@ -20,7 +20,6 @@ from urllib.parse import urlsplit
 from roost.chassis.logs import LAST_LOG_FILE
 from roost.client.errors import UsageError
 from roost.doctor import disk_space, log_parser, service_logs, success_messages
-from roost.doctor.earlier_guests import check_own_rules
 from roost.doctor.finding import (
     PROBLEM,
     SET_CLOCK_REMEDY,
@@ -31,6 +30,7 @@ from roost.doctor.finding import (
     passed_finding,
 )
 from roost.doctor.log_parser import LogEntry
+from roost.doctor.missing_consent import check_own_consent
 from roost.doctor.suspended_processes import check_process_suspended
 from roost.proplet.file_names import RULES_FILE_NAME
 from roost.protocol.task.failure_remedies import suggest_remedy
@@ -184,15 +184,13 @@ def check_data_folder(device: EnrolledDevice) -> Iterator[Finding]:
         )
 
 
-def check_guests(device: EnrolledDevice) -> Iterator[Finding]:
-    """Warn about the datasets that allow only an earlier guest."""
+def check_consent(device: EnrolledDevice) -> Iterator[Finding]:
+    """Warn about the requests and features that wait for the owner."""
     root = device.board.root
     selector = f"--dir {shlex.quote(str(root))}"
     with suppress(UsageError):  # The proplet reports an invalid file, and others may not read it.
-        rules = proplet_from_settings(device.settings, root).rules
-        yield from check_own_rules(
-            device.name, rules, selector, needs_sudo=root == SYSTEM_DEVICE_DIR
-        )
+        proplet = replace(proplet_from_settings(device.settings, root), name=device.name)
+        yield from check_own_consent(proplet, selector, needs_sudo=root == SYSTEM_DEVICE_DIR)
 
 
 def _lost_mounts(device: EnrolledDevice, now: datetime) -> Iterator[Finding]:

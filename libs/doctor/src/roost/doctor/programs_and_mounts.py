@@ -12,7 +12,6 @@ from pathlib import Path
 from roost.client.errors import UsageError
 from roost.client.formatting.timestamps import format_local_time
 from roost.doctor import disk_space, success_messages
-from roost.doctor.earlier_guests import check_own_rules
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -21,6 +20,7 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.doctor.missing_consent import check_own_consent
 from roost.doctor.sandbox_consent import check_project_consent, check_script_consent
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
@@ -30,6 +30,7 @@ from roost.site.device.allowed_programs import (
     outdated_library_warning,
     read_programs,
 )
+from roost.site.device.local_proplets import get_local_proplet
 from roost.site.device.project_approvals import find_devices, find_versions
 
 _EXECUTE_BITS = 0o111
@@ -181,10 +182,10 @@ def _is_truncated(file: Path) -> bool:
 
 
 def check_private_data(call: SiteContext) -> Iterator[Finding]:
-    """Check local proplets' mounts, and warn if they allow only an earlier guest."""
+    """Check local proplets' mounts, and warn about what waits for their owner."""
     for proplet in call.state.proplet_names():
         yield from check_mounts(proplet, call.state.proplet(proplet) / "data")
         try:
-            yield from check_own_rules(proplet, call.state.mount_rules(proplet), f"--on {proplet}")
+            yield from check_own_consent(get_local_proplet(call.state, proplet), f"--on {proplet}")
         except UsageError as error:
             yield Finding(f"data of {proplet}", PROBLEM, str(error))

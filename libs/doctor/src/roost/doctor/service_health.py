@@ -18,7 +18,6 @@ from roost.doctor import (
 from roost.doctor.broker import is_reachable
 from roost.doctor.denied_topics import check_denied_topics
 from roost.doctor.device_permissions import probe_device_permissions
-from roost.doctor.earlier_guests import check_allowed_guests
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -27,6 +26,7 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.doctor.missing_consent import check_fleet_consent
 from roost.doctor.models_and_backups import check_broker_retention
 from roost.doctor.open_problems import show_problems
 from roost.doctor.suspended_processes import check_process_suspended
@@ -153,7 +153,7 @@ def _check_through_broker(
     local = call.state.proplet_names()
     yield from filter(None, (_suspended_proplet(call.state, name) for name in local))
     yield from show_problems(problems, snapshot)
-    yield from check_allowed_guests(snapshot, local)
+    yield from check_fleet_consent(snapshot, local)
     yield from site_checks.check_site(snapshot)
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.datasets import data_import
+from roost.cli.commands.datasets.new_dataset import announce_dataset
 from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.demo import MOUNT
@@ -49,6 +50,7 @@ def add(
     data = data_import.check_destination(call, proplet, data, mount)
     data = data or data_import.find_data_folder(call, proplet or "")
     proplets = local_proplets.find_local_proplets(call.state, folder)
+    is_new = not (data / mount).is_dir()
     offer_folder(source, data / mount, proplets, replace=replace)
     words = ("--on", proplet) if proplet else ("--dir", str(folder)) if folder else ()
     call.out.result(
@@ -56,6 +58,7 @@ def add(
         f"{source.resolve()} is the dataset {mount!r}; to withdraw it, run "
         f"`{shlex.join(('roost', 'data', 'remove', mount, *words))}{call.state.option}`",
     )
+    announce_dataset(call, data / mount, f"offered {source.resolve()}", is_new=is_new)
     for warning in describe_inaccessible_data(source, data):
         call.out.note(warning)
     data_import.await_dataset(call, mount, proplet)

@@ -1,45 +1,38 @@
 """`roost data allow --trees`: a device owner's consent to boosted trees on one table."""
 
-from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from roost.chassis.transfer.blobs import file_sha256
-from roost.cli.commands.datasets.policy_options import parse_partners, report_terms
-from roost.cli.commands.datasets.stats_allow import (
-    DEFAULT_MIN_SUBSET,
-    NO_PARTNERS_WARNING,
-    StatisticsTerms,
-    find_outdated_entries,
-    plan_grant,
-    write_grant,
-)
+from roost.chassis.installed_purposes import load_purposes
+from roost.cli.commands.datasets.policy_options import parse_partners, read_terms, report_terms
+from roost.cli.commands.datasets.stats_allow import NO_PARTNERS_WARNING, StatisticsTerms
 from roost.cli.device.combined_terms import CombinedTerms
 from roost.cli.device.policy_descriptions import (
     describe_partners,
     describe_requesters,
     describe_settings,
     describe_sum_rule,
-    format_image,
-    is_statistics_grant,
-    is_trees_grant,
 )
 from roost.cli.options import CommandContext
 from roost.client.errors import UsageError
-from roost.client_wasm import (
-    guest_digest,
-    released_guests,
-    released_stats_guests,
-    stats_guest_digest,
-)
+from roost.client_wasm import AUC, TRAINING, TREES
 from roost.proplet.core.data_grants import ANY, DataAccessGrant
-from roost.protocol.round.model_types.tree_terms import TREES_ANALYSIS
-from roost.protocol.task.owner_policy import partner_name
+from roost.proplet.core.effective_terms import TermsKind, has_own_terms
+from roost.protocol.task.consent import ConsentRequest
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.site.device import mount_rules
+from roost.site.device.consent_terms import add_consent
+from roost.site.device.term_entries import (
+    Entries,
+    drop_defaults,
+    inherit_conditions,
+    is_statistics_grant,
+    purposes_of,
+)
+from roost.site.device.tree_terms import add_trees, select_statistics_terms
 from roost.wire.notes import Note, NoteLike
 
-_HISTOGRAM_TOPICS: Final = ("fl/#", "outputs/sum-server/+")
 _WHAT_LEAVES: Final = (
     "what leaves: the column names and common categories, row counts in fine bins of every "
     "column, hundreds of histograms of gradients, and the model's scores"
@@ -57,10 +50,11 @@ def allow_trees(
     mount: str,
     terms: StatisticsTerms,
     *,
-    training_topics: Sequence[str],
     accepts_training: bool,
 ) -> None:
     """Allow boosted trees on a table, on the strictest of its existing terms and the new ones.
+
+    Without options, a table that has the default terms retains them, as after any approval.
 
     Args:
         call: The command's context.
@@ -68,76 +62,66 @@ def allow_trees(
         rules_file: The rules file.
         mount: The name of the table.
         terms: The options `--sum-of`, `--partner` and `--requester`.
-        training_topics: The topics for the training guest, if it is not allowed yet.
         accepts_training: Whether the owner accepts that the training guest reads every column.
 
     Raises:
         UsageError: If the existing terms exclude trees, or an option is invalid.
     """
-    existing = [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == mount]
-    binding = [grant for grant in existing if _binds_statistics(grant)]
-    _reject_conflicts(existing, mount)
-    if not (accepts_training or _training_grants(existing)):
-        _reject_column_limits(existing, mount)
-    shared = _merge_terms(call, rules_file, existing, terms)
-    before = CombinedTerms.of(binding)
-    _require_requester(mount, shared["requesters"], before.requesters)
-    notes: list[NoteLike] = [] if shared["partners"] else [NO_PARTNERS_WARNING]
-    # The other terms go first, because a running proplet applies each entry immediately.
-    existing = _add_empty_settings(rules_file, mount, existing)
-    if _renew_statistics(call, rules_file, mount, existing):
-        notes.append("the terms for statistics now also cover this release's statistics guest")
-    notes += _allow_evaluation(rules_file, mount, existing, training_topics, shared)
-    statistics = [grant for grant in existing if is_statistics_grant(grant)]
-    settings: dict[str, object] = {"analyses": [TREES_ANALYSIS]}
-    if not statistics:
-        settings |= {} if binding else {"min_subset": DEFAULT_MIN_SUBSET}
-        for earlier in filter(is_trees_grant, existing):
-            settings |= earlier.settings or {}
-    # A running fit may still use an earlier guest.
-    allowed = {image for grant in filter(is_trees_grant, existing) for image in grant.images}
-    guests = [stats_guest_digest(), *filter(allowed.__contains__, released_stats_guests())]
-    entry = mount_rules.add_grant(
-        rules_file, mount, [*map(format_image, guests)], [*_HISTOGRAM_TOPICS], **shared,
-        settings=settings, replaces=lambda other: other.mount == mount and is_trees_grant(other),
-    )  # fmt: skip
-    if not existing:
-        notes.append(f"no other program may read {mount!r} now")
-    grants = [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == mount]
-    after = CombinedTerms.of([grant for grant in grants if grant.admits(stats_guest_digest())])
-    if binding and (additions := after.describe_additions(before)):
+    before = read_terms(call, proplet, rules_file, mount)
+    partners = parse_partners(call, rules_file, terms.partners)
+    has_options = accepts_training or terms != StatisticsTerms()
+
+    def plan(_dataset: str, entries: Entries) -> Entries:
+        if not (has_options or has_own_terms(entries)):
+            request = ConsentRequest(dataset=mount, subject=TREES, sum_of=MIN_SUM_DEVICES)
+            return add_consent(entries, request)
+        own = drop_defaults(entries)
+        conditions = _merge_conditions(mount, own, terms, partners)
+        with_trees = add_trees(mount, own, conditions)
+        if any(e.topics and (TRAINING in purposes_of(e) or ANY in e.images) for e in own):
+            return with_trees
+        if not accepts_training:
+            _reject_column_limits(own, mount)
+        images = frozenset(load_purposes()[name].image for name in (TRAINING, AUC))
+        return [*with_trees, replace(conditions, images=images, topics=mount_rules.TRAINING_TOPICS)]
+
+    is_new = mount_rules.edit_terms(rules_file, [mount], plan, partners=partners)
+    now, guest = read_terms(call, proplet, rules_file, mount), load_purposes()[TREES].guest
+    is_own = now.kind is TermsKind.OWN
+    binding = [g for g in now.grants if g.admits(guest) and (is_own or g.serves(TREES))]
+    after = CombinedTerms.of(binding)
+    notes: list[NoteLike] = [] if after.partners else [NO_PARTNERS_WARNING]
+    had_training = before.kind is TermsKind.OWN and TRAINING in before.purposes
+    if is_own and TRAINING in now.purposes and not had_training:
+        notes.append(
+            f"built-in training, which evaluates the model, may now read {mount!r} too, with AUC "
+            "histograms. It can also train other models, but only with secure aggregation. It "
+            "ignores --columns and --min-subset. To undo this, run "
+            f"`roost data withdraw --dataset {mount} trees training`"
+        )
+    earlier = select_statistics_terms(before.grants) if before.kind is TermsKind.OWN else []
+    if earlier and (additions := after.describe_additions(CombinedTerms.of(earlier))):
         notes.append(Note.warning(f"these terms for trees also bind your statistics: {additions}"))
+    rule = describe_sum_rule(after.sum_of) if after.sum_of else "may leave the device unmasked"
     lines = [
         f"boosted trees on {mount!r} are allowed ({rules_file}):",
         _WHAT_LEAVES,
         _RISK,
-        f"each histogram {describe_sum_rule(after.sum_of)}",
+        f"each histogram {rule}",
         *([describe_partners(after.partners)] if after.partners else []),
         *(f"histograms share the columns and thresholds of statistics: {describe_settings(grant)}"
-          for grant in statistics),
+          for grant in filter(is_statistics_grant, binding)),
         describe_requesters(after.requesters),
     ]  # fmt: skip
     result = {
         "mount": mount, "trees": True, "reports": False, "sum_of": after.sum_of,
-        "partners": list(after.partners), "requesters": after.requesters, "new": entry is not None,
+        "partners": list(after.partners), "requesters": after.requesters, "new": is_new,
     }  # fmt: skip
-    report_terms(call, proplet, rules_file, result, "\n  ".join(lines), notes)
+    report_terms(call, proplet, rules_file, before, result, "\n  ".join(lines), notes)
 
 
-def _binds_statistics(grant: DataAccessGrant) -> bool:
-    """Return whether an entry, other than the one for trees, is for any statistics guest."""
-    guests = (stats_guest_digest(), *released_stats_guests())
-    return any(map(grant.admits, guests)) and not is_trees_grant(grant)
-
-
-def _training_grants(existing: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
-    """Return the entries that let the training guest of any release send results."""
-    guests = (guest_digest(), *map(file_sha256, released_guests()))
-    return [grant for grant in existing if grant.topics and any(map(grant.admits, guests))]
-
-
-def _reject_column_limits(existing: Sequence[DataAccessGrant], mount: str) -> None:
-    if any("columns" in (grant.settings or {}) for grant in existing):
+def _reject_column_limits(entries: Entries, mount: str) -> None:
+    if any("columns" in (entry.settings or {}) for entry in entries):
         raise UsageError(
             f"cannot allow trees on {mount!r} within its --columns: the training guest evaluates "
             "the model, and ignores --columns and --min-subset. Add --training to let it read "
@@ -146,110 +130,14 @@ def _reject_column_limits(existing: Sequence[DataAccessGrant], mount: str) -> No
         )
 
 
-def _require_requester(mount: str, *lists: Sequence[str] | None) -> None:
-    named = [set(users) for users in lists if users is not None]
-    if named and not set.intersection(*named):
-        raise UsageError(
-            f"cannot allow trees on {mount!r}: no user is in all of its lists of requesters, so "
-            "nobody could fit trees or run statistics. `roost data policy` shows the lists; add "
-            "the user with --requester in `roost stats allow` and `roost data allow --training`"
-        )
-
-
-def _allow_evaluation(
-    rules_file: Path,
-    mount: str,
-    existing: Sequence[DataAccessGrant],
-    topics: Sequence[str],
-    shared: dict[str, Any],
-) -> list[str]:
-    """Allow this release's training guest unless it is allowed, and return notes on the change."""
-    allowed, images = _training_grants(existing), [f"sha256:{guest_digest()}"]
-    if any(grant.admits(guest_digest()) for grant in allowed):
-        return []
-    if allowed:
-        if not mount_rules.extend_grants_to_images(rules_file, mount, images):
-            raise UsageError(
-                f"cannot allow trees on {mount!r}: the entry for the training guest {images[0]}, "
-                f"which evaluates the model, has no topics; add {', '.join(topics)} in {rules_file}"
-            )
-        return ["the terms for training now also cover this release's training guest"]
-    mount_rules.add_grant(rules_file, mount, images, [*topics], **shared)
-    note = (
-        f"the training guest, which evaluates the model, may now read {mount!r} too. It can also "
-        "train other models, but only with secure aggregation. It ignores --columns and "
-        '--min-subset. To withdraw, delete both the entry with `analyses = ["trees"]` and the '
-        f"one for {images[0]}"
+def _merge_conditions(
+    mount: str, entries: Entries, terms: StatisticsTerms, partners: list[str]
+) -> DataAccessGrant:
+    """Return an entry with the dataset's strictest terms. An option replaces such a term."""
+    given = DataAccessGrant(mount, frozenset(), (), sum_of=MIN_SUM_DEVICES, partners=(*partners,))
+    strictest = inherit_conditions(given, entries)
+    return replace(
+        strictest,
+        sum_of=terms.sum_of or strictest.sum_of,
+        requesters=tuple(terms.requesters) if terms.requesters else strictest.requesters,
     )
-    return [note]
-
-
-def _reject_conflicts(existing: Sequence[DataAccessGrant], mount: str) -> None:
-    if any(grant.budget for grant in existing):
-        raise UsageError(
-            f"cannot allow trees on {mount!r}: it has a privacy budget, and they add no noise"
-        )
-    if any((grant.settings or {}).get("min_cell", 1) not in (0, 1) for grant in existing):
-        raise UsageError(
-            f"cannot allow trees on {mount!r}: their histograms cannot meet its --min-cell. To "
-            f"give that up, run `roost stats allow --dataset {mount} --min-cell 1`"
-        )
-    if any(grant.numbers for grant in existing if _binds_statistics(grant)):
-        raise UsageError(
-            f"cannot allow trees on {mount!r}: histograms vary in size, so remove `numbers` from "
-            "the statistics guest's entry"
-        )
-
-
-def _merge_terms(
-    call: CommandContext,
-    rules_file: Path,
-    existing: Sequence[DataAccessGrant],
-    terms: StatisticsTerms,
-) -> dict[str, Any]:
-    """Return the dataset's strictest terms as an entry's keys. An option replaces such a term."""
-    named = [partner for grant in existing for partner in grant.partners]
-    named += parse_partners(call, rules_file, terms.partners)
-    lists = [set(grant.requesters) for grant in existing if grant.requesters is not None]
-    return {
-        "reports": False,
-        "sum_of": terms.sum_of or max([MIN_SUM_DEVICES, *(g.sum_of or 0 for g in existing)]),
-        "partners": sorted({partner_name(partner): partner for partner in named}.values()),
-        "requesters": terms.requesters or (sorted(set.intersection(*lists)) if lists else None),
-    }
-
-
-def _add_empty_settings(
-    rules_file: Path, mount: str, existing: list[DataAccessGrant]
-) -> list[DataAccessGrant]:
-    """Give the statistics guest's entries empty settings if none has any; return all entries.
-
-    Otherwise the guest would receive only the settings for trees, and refuse other analyses.
-    """
-    binding = [grant for grant in existing if _binds_statistics(grant)]
-    if any(grant.settings is not None for grant in binding):
-        return existing
-    for grant in binding:
-        if grant.topics and ANY not in grant.images:
-            mount_rules.add_grant(
-                rules_file, mount, [*map(format_image, sorted(grant.images))], [*grant.topics],
-                reports=grant.reports, sum_of=grant.sum_of, partners=grant.partners, settings={},
-                requesters=grant.requesters, replaces=grant.__eq__,
-            )  # fmt: skip
-    return [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == mount]
-
-
-# Stored: 0.5.0
-def _renew_statistics(
-    call: CommandContext, rules_file: Path, mount: str, existing: Sequence[DataAccessGrant]
-) -> bool:
-    """Extend earlier statistics guests' entries to this one, so that their terms bind trees.
-
-    Returns:
-        Whether an entry changed.
-    """
-    current = stats_guest_digest()
-    if any(is_statistics_grant(grant) and not grant.admits(current) for grant in existing):
-        return write_grant(rules_file, plan_grant(call, rules_file, mount, StatisticsTerms()))
-    handwritten = [g for g in find_outdated_entries(existing, mount) if not is_trees_grant(g)]
-    return mount_rules.copy_grants(rules_file, handwritten, [f"sha256:{current}"])

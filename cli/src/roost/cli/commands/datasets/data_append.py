@@ -14,10 +14,11 @@ from roost.cli.commands.datasets.dictionary_import import (
     load_dictionary,
     reject_inference_options,
 )
-from roost.cli.device.policy_descriptions import is_statistics_grant
+from roost.cli.commands.datasets.policy_options import find_proplet
 from roost.cli.options import CommandContext, combine_options
 from roost.client.errors import UsageError
 from roost.site.device import mount_rules
+from roost.site.device.term_entries import is_statistics_grant
 from roost.tables import AppendResult, AppendSettings, ReadOptions, append_table
 from roost.tables.folder import history_directory
 from roost.tables.history import DIFFERENCING_NOTICE
@@ -114,7 +115,9 @@ def run(
         reject_inference_options(reading)
     elif study and not mapping.reference:
         raise UsageError(f"{folder.name!r} has no dictionary, so its options do not apply")
-    grants = [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == folder.name]
+    grants = mount_rules.read_terms(
+        device or find_proplet(call, None, rules_file), folder.name
+    ).grants
 
     def confirm(proposals: Sequence[str]) -> bool:
         call.out.note("\n  ".join(["Proposed rules:", *proposals]))

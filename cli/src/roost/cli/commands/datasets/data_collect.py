@@ -13,6 +13,7 @@ from roost.chassis.file_locks import open_for_locking, try_lock
 from roost.chassis.files import write_atomic
 from roost.chassis.storage.store import open_readonly
 from roost.cli.commands.datasets.data_append import parse_age
+from roost.cli.commands.datasets.new_dataset import announce_dataset
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, parse_key_values, with_local_options
 from roost.client.errors import UsageError
@@ -38,7 +39,7 @@ from roost.site.collection.options import apply_to_dataset, continue_options
 from roost.site.collection.sample_status import SampleStatus
 from roost.site.collection.serving_access import find_access_command
 from roost.site.collection.sync import merge_log
-from roost.site.device import local_proplets, mount_rules
+from roost.site.device import local_proplets
 from roost.site.device.offered_folders import refuse_if_offered
 from roost.tables import TableError
 from roost.tables.appending.appender import drop_newest_rows
@@ -289,7 +290,7 @@ def _declare(
 ) -> None:
     if not device.rules.with_name(LOCAL_BROKER_FILE_NAME).exists():
         raise UsageError(f"{device.name} has no local broker; run `roost data local-broker` first")
-    name = files.folder.name
+    is_new = not (files.folder.is_dir() or files.declaration.exists())
     refuse_if_offered(files.folder)
     fields["topic"] = fields["topic"].removeprefix(LOCAL_PREFIX)
     if "horizon" in fields and fields.keys() & {"label", "anomalies"}:
@@ -317,8 +318,7 @@ def _declare(
         time.sleep(_POLL_S)
     if _read_status(files, declared).is_subscribed and not has_data(files.folder):
         _await_proposal(call, files)
-    if not any(grant.mount == name for grant in mount_rules.read_rules(device.rules)):
-        call.out.note(f"any task can read {name!r}; restrict that with `roost data allow`")
+    announce_dataset(call, files.folder, f"collected from {declared.topic}", is_new=is_new)
 
 
 def _await_proposal(call: CommandContext, files: CollectionFiles) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 from roost.cli.commands.datasets import data_append, data_media, dictionary_import
+from roost.cli.commands.datasets.new_dataset import announce_dataset
 from roost.cli.device_options import dir_option, on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
@@ -275,6 +276,7 @@ def import_(  # noqa: PLR0913 - an option each
         # The file is now a repeat, so this only stores the settings and applies the limits.
         if append and append.declared() and (removed := run_append(append, study=None).removed):
             call.out.note(f"rows removed by the limit: {removed}")
+    announce_dataset(call, folder, "imported", is_new=not had_data)
     _warn_if_unused(call, proplet, data)
     await_dataset(call, mount, proplet)
     _suggest_training(call, mount, is_new_table=bool(proplet and can_fit_trees and not had_data))

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
+from roost.cli.commands.datasets.policy_options import find_proplet
 from roost.cli.details import print_details, select_rows
 from roost.cli.device.dataset_descriptions import describe_folder
 from roost.cli.device_options import on_option
@@ -11,9 +12,11 @@ from roost.cli.options import CommandContext, combine_options, with_local_option
 from roost.cli.output import DATASET_HEADINGS
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.mounts import find_mounts
-from roost.site.device import local_proplets
+from roost.proplet.file_names import RULES_FILE_NAME
+from roost.site.device import local_proplets, mount_rules
+from roost.site.device.local_proplets import LocalProplet
 
-_COLUMNS = ("proplet", "mount", "kind", "contents")
+_COLUMNS = ("proplet", "mount", "kind", "contents", "terms")
 _NO_DATA = "no local proplet has data; add some with `roost data import`"
 
 _scope_options = combine_options(
@@ -59,29 +62,34 @@ def show(
     for row in rows:
         if (folder := Path(str(row["folder"]))).is_symlink():
             row["link_to"] = str(folder.readlink())
-    fields = ("mount", "proplet", "kind", "contents", "classes", "folder", "link_to")
+    fields = ("mount", "proplet", "kind", "contents", "classes", "terms", "folder", "link_to")
     print_details(call.out, rows, fields, DATASET_HEADINGS)
 
 
 def _find_datasets(
     call: CommandContext, proplet: str | None, data: Path | None, device_dir: Path | None
 ) -> list[dict[str, object]]:
-    folders = {local.name: local.data for local in local_proplets.find_local_proplets(call.state)}
+    devices = {local.name: local for local in local_proplets.find_local_proplets(call.state)}
     if device_dir is not None:
         if proplet or data:
             raise UsageError("--dir cannot be combined with --on or --data-dir")
         device = local_proplets.require_enrolled_device(device_dir)
-        folders = {device.name: device.data}
+        devices = {device.name: device}
     elif data is not None:
-        folders = {str(data): data}
+        devices = {str(data): find_proplet(call, None, data / RULES_FILE_NAME)}
     elif proplet is not None:
-        if proplet not in folders:
+        if proplet not in devices:
             raise UsageError(f"this machine has no proplet {proplet!r}; omit --on to see all")
-        folders = {proplet: folders[proplet]}
-    return [row for name, folder in folders.items() for row in _rows(name, folder)]
+        devices = {proplet: devices[proplet]}
+    return [row for name, device in devices.items() for row in _rows(name, device)]
 
 
-def _rows(proplet: str, data: Path) -> Iterator[dict[str, object]]:
-    for mount in sorted(find_mounts(data)):
-        folder = data / mount
-        yield {"proplet": proplet, "mount": mount, "folder": str(folder), **describe_folder(folder)}
+def _rows(name: str, proplet: LocalProplet) -> Iterator[dict[str, object]]:
+    for mount in sorted(find_mounts(proplet.data)):
+        try:
+            terms = mount_rules.read_terms(proplet, mount).kind.value
+        except UsageError:  # `roost data policy` names the fault.
+            terms = "unreadable"
+        folder = proplet.data / mount
+        location = {"proplet": name, "mount": mount, "folder": str(folder)}
+        yield {**location, **describe_folder(folder), "terms": terms}

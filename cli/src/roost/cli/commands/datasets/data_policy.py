@@ -1,11 +1,11 @@
 """`roost data policy`: show the access policies of this machine's proplets."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 
 import click
-from roost.cli.commands.datasets.policy_options import file_option, select_rules_file
+from roost.cli.commands.datasets.policy_options import file_option, find_proplet, select_rules_file
 from roost.cli.device.policy_descriptions import (
     describe_budget,
     describe_column_gap,
@@ -13,14 +13,20 @@ from roost.cli.device.policy_descriptions import (
     describe_requesters,
     describe_settings,
     describe_sum_policy,
-    format_image,
+    list_readers,
+    list_shown_grants,
+    summarize_terms,
 )
 from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.output import DATASET_HEADINGS
+from roost.proplet.adapters.data.kept_services import read_kept_services
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
+from roost.proplet.core.effective_terms import DatasetTerms, TermsKind
 from roost.site.device import local_proplets, mount_rules
+from roost.site.device.local_proplets import LocalProplet
+from roost.wire.notes import NoteLike
 
 
 @click.command("policy")
@@ -30,58 +36,69 @@ from roost.site.device import local_proplets, mount_rules
 def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None:
     """Show who may read each dataset, and on what terms."""
     if proplet is None and file is None:
-        rules_files = [
-            (local_proplet.name, local_proplet.rules)
-            for local_proplet in local_proplets.find_local_proplets(call.state)
-        ]
+        devices = [(local.name, local) for local in local_proplets.find_local_proplets(call.state)]
     else:
         rules_file = select_rules_file(call, proplet, file)
-        rules_files = [(proplet or str(rules_file), rules_file)]
-    rows = [row for name, rules_file in rules_files for row in _rows(name, rules_file)]
-    columns: tuple[str, ...] = ("proplet", "mount", "images", "topics", "reports")
+        devices = [(proplet or str(rules_file), find_proplet(call, proplet, rules_file))]
+    datasets = [(name, terms) for name, device in devices for terms in _read_all_terms(device)]
+    rows = [row for name, terms in datasets for row in _rows(name, terms)]
+    columns: tuple[str, ...] = ("proplet", "mount", "terms", "images", "topics", "reports")
     if any("sum_of" in row for row in rows):
         columns = (*columns, "sum_of")
     call.out.table(
         columns, rows, headings=DATASET_HEADINGS, empty="no local proplet has data or data rules"
     )
-    for name, rules_file in rules_files:
-        grants = mount_rules.read_rules(rules_file)
-        for mount, limit in sorted(privacy_budgets_by_mount(grants).items()):
-            call.out.note(
-                f"{mount!r} of {name} is read {describe_budget(limit)}: `roost data budget`"
-            )
-        for mount in sorted({grant.mount for grant in grants if grant.sum_of}):
-            for line in describe_sum_policy(grants, mount, name):
-                call.out.note(line)
-        _warn_of_column_gaps(call, grants)
-        for grant in grants:
-            if grant.settings is not None:
-                call.out.note(f"{grant.mount!r} of {name}: {describe_settings(grant)}")
-            rules = [describe_partners(grant.partners)] if grant.partners else []
-            rules += [] if grant.requesters is None else [describe_requesters(grant.requesters)]
-            programs = ", ".join(map(format_image, sorted(grant.images)))
-            for rule in rules:
-                call.out.note(f"{grant.mount!r} of {name}, read by {programs}: {rule}")
+    for name, terms in datasets:
+        for line in _describe(name, terms):
+            call.out.note(line)
+    for name, device in devices:
+        for kept in read_kept_services(device.state):  # Stored: 0.6.0
+            if mount_rules.read_terms(device, kept.dataset).kind is TermsKind.DEFAULT:
+                call.out.note(
+                    f"{kept.dataset!r} of {name} is also read by the service {kept.service} "
+                    f"(sha256:{kept.image}), which ran before the dataset had terms"
+                )
 
 
-def _rows(proplet: str, rules_file: Path) -> Iterator[dict[str, object]]:
-    grants = mount_rules.read_rules(rules_file)
-    for mount in sorted({*find_mounts(rules_file.parent), *(grant.mount for grant in grants)}):
-        mount_grants = [grant for grant in grants if grant.mount == mount]
-        if not mount_grants:
-            yield {"proplet": proplet, "mount": mount, "images": "any", "topics": "any",
-                   "reports": True, "guarded": False}  # fmt: skip
-        for grant in mount_grants:
-            yield _row(proplet, grant)
+def _read_all_terms(proplet: LocalProplet) -> list[DatasetTerms]:
+    listed = (entry.mount for entry in mount_rules.read_rules(proplet.rules))
+    names = sorted({*find_mounts(proplet.data), *listed})
+    return [mount_rules.read_terms(proplet, name) for name in names]
+
+
+def _describe(proplet: str, terms: DatasetTerms) -> Iterator[NoteLike]:
+    """Describe the conditions that the table does not show, and the gaps in a dataset's terms."""
+    grants, mount = list_shown_grants(terms), terms.dataset
+    if terms.kind is not TermsKind.OWN:
+        yield f"{proplet}: {summarize_terms(terms)}"
+    elif any(grant.sum_of for grant in grants if grant.images):
+        yield from describe_sum_policy(grants, mount, proplet)
+    if limit := privacy_budgets_by_mount(grants).get(mount):
+        yield f"{mount!r} of {proplet} is read {describe_budget(limit)}: `roost data budget`"
+    if gap := describe_column_gap(grants, mount):
+        yield gap
+    for grant in grants:
+        if grant.settings is not None:
+            yield f"{mount!r} of {proplet}: {describe_settings(grant)}"
+        rules = [describe_partners(grant.partners)] if grant.partners else []
+        rules += [] if grant.requesters is None else [describe_requesters(grant.requesters)]
+        for rule in rules:
+            yield f"{mount!r} of {proplet}, read by {', '.join(list_readers(grant))}: {rule}"
+
+
+def _rows(proplet: str, terms: DatasetTerms) -> Iterator[dict[str, object]]:
+    grants, kind = list_shown_grants(terms), terms.kind
+    for grant in [grant for grant in grants if grant.images] or grants:
+        row = {**_row(proplet, grant), "terms": kind.value}
+        yield {**row, "topics": "any", "guarded": False} if kind is TermsKind.TRUSTED else row
 
 
 def _row(proplet: str, grant: DataAccessGrant) -> dict[str, object]:
-    images = [format_image(image) for image in sorted(grant.images)]
     topics = ", ".join(grant.topics) or "none"
     return {
         "proplet": proplet,
         "mount": grant.mount,
-        "images": ", ".join(images) or "none",
+        "images": ", ".join(list_readers(grant)) or "none",
         "topics": topics if grant.sum_of is None else f"totals alone: {topics}",
         "reports": grant.reports,
         "guarded": True,
@@ -91,9 +108,3 @@ def _row(proplet: str, grant: DataAccessGrant) -> dict[str, object]:
         **({} if grant.settings is None else {"settings": grant.settings}),
         **({} if grant.budget is None else {"budget": asdict(grant.budget)}),
     }
-
-
-def _warn_of_column_gaps(call: CommandContext, grants: Sequence[DataAccessGrant]) -> None:
-    for mount in sorted({grant.mount for grant in grants}):
-        if gap := describe_column_gap(grants, mount):
-            call.out.note(gap)

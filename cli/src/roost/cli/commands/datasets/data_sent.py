@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from roost.chassis.installed_purposes import load_purposes
 from roost.cli.device.query_descriptions import describe_queries
 from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.time_parsing import seconds_ago
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client_wasm import released_stats_guests, stats_guest_digest
+from roost.client_wasm import STATISTICS
 from roost.site.device import local_proplets
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.quantities import format_count
@@ -160,7 +161,8 @@ def _group_analyses(
     entries: Iterable["Entry | EgressLogGap"],
 ) -> list["Entry | EgressLogGap | list[Entry]"]:
     """Replace the entries of each analysis with one list, at the position of the first."""
-    guests = {stats_guest_digest(), *released_stats_guests()}
+    statistics = load_purposes()[STATISTICS]
+    guests = {statistics.guest, *statistics.released}
     grouped: list[Entry | EgressLogGap | list[Entry]] = []
     analyses: dict[object, list[Entry]] = {}
     for entry in entries:

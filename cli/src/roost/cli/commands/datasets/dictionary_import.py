@@ -9,6 +9,7 @@ from typing import Any, Final, Self
 import click
 from roost.cli.commands.datasets.policy_options import (
     partner_option,
+    read_terms,
     requester_option,
     split_names,
     warn_of_gaps,
@@ -16,19 +17,18 @@ from roost.cli.commands.datasets.policy_options import (
 from roost.cli.commands.datasets.stats_allow import (
     NO_PARTNERS_WARNING,
     StatisticsTerms,
-    describe_renewal,
     describe_terms,
-    find_outdated_entries,
+    find_statistics_entries,
     plan_grant,
     proposed_terms,
     write_grant,
 )
-from roost.cli.device.policy_descriptions import is_statistics_grant
+from roost.cli.device.policy_descriptions import describe_lost_access
 from roost.cli.options import CommandContext, combine_options, parse_key_values
 from roost.cli.tabular.parsing_options import convert_table_errors
 from roost.client.errors import UsageError
 from roost.proplet.file_names import RULES_FILE_NAME
-from roost.site.device import local_proplets, mount_rules
+from roost.site.device import local_proplets
 from roost.site.device.local_proplets import LocalProplet
 from roost.tables import ReadOptions, StoredTable
 from roost.tables.dictionary.importer import conformance_tag, import_with_dictionary
@@ -225,8 +225,7 @@ class DictionaryImport:
         mount: str,
     ) -> None:
         """Ask for consent, then write the policy. The table is installed afterwards (DICT-020)."""
-        grants = mount_rules.read_rules(rules_file)
-        earlier = [grant for grant in grants if grant.mount == mount and is_statistics_grant(grant)]
+        earlier = find_statistics_entries(rules_file, mount)
         terms = StatisticsTerms() if earlier else proposed_terms(study)
         requesters = split_names("--requester", self.requesters) or terms.requesters
         terms = replace(terms, partners=self.partners, requesters=requesters)
@@ -247,10 +246,10 @@ class DictionaryImport:
                 proposals=report.proposals,
             )
         if is_new:
-            outdated = find_outdated_entries(mount_rules.read_rules(rules_file), grant.mount)
+            before = read_terms(call, None, rules_file, mount)
             write_grant(rules_file, grant)
-            for note in describe_renewal(outdated):
-                call.out.note(note)
+            if lost := describe_lost_access(before, read_terms(call, None, rules_file, mount)):
+                call.out.note(lost)
 
     def answers(self, study: DataDictionary) -> MappingAnswers:
         """Parse the answers about the dictionary's columns, codes and units."""

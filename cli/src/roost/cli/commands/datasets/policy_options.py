@@ -4,23 +4,30 @@ import math
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from typing import Any
 
 import click
+from roost.chassis.installed_purposes import load_purposes
 from roost.cli.device.policy_descriptions import (
     describe_column_gap,
     describe_exemption,
+    describe_lost_access,
     describe_partner_exemption,
     describe_replaced_thresholds,
-    describe_requester_gap,
+    describe_requester_exemption,
     exempt_programs,
+    format_image,
+    list_shown_grants,
     programs_without_partners,
+    programs_without_requesters,
 )
 from roost.cli.device_options import dir_option
 from roost.cli.options import CommandContext
 from roost.client.errors import UsageError
+from roost.client_wasm import STATISTICS
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import (
     MAX_DELTA,
@@ -30,9 +37,12 @@ from roost.proplet.core.data_grants import (
     PrivacyBudgetLimit,
     privacy_budgets_by_mount,
 )
+from roost.proplet.core.effective_terms import DatasetTerms, TermsKind
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.protocol.task.owner_policy import PARTNER_PATTERN, partner_name
 from roost.protocol.task.privacy_budgets import format_epsilon
 from roost.site.device import local_proplets, mount_rules
+from roost.site.device.local_proplets import LocalProplet
 from roost.wire.notes import NoteLike
 
 DEFAULT_DELTA = 1e-5
@@ -144,22 +154,42 @@ def parse_partners(call: CommandContext, rules_file: Path, values: Sequence[str]
     return sorted(partners.values())
 
 
+def find_proplet(call: CommandContext, name: str | None, rules_file: Path) -> LocalProplet:
+    """Return the proplet that reads a rules file, or else a stand-in with the standard layout."""
+    if name is not None:
+        return local_proplets.get_local_proplet(call.state, name)
+    for local in local_proplets.find_local_proplets(call.state, rules_file.parent):
+        if local.rules.resolve() == rules_file.resolve():
+            return replace(local, rules=rules_file)
+    state, data = mount_rules.state_dir_of_rules_file(rules_file), rules_file.parent
+    return LocalProplet(str(rules_file), state, rules_file, (data / PROGRAMS_FILE_NAME,), data)
+
+
+def read_terms(
+    call: CommandContext, proplet: str | None, rules_file: Path, mount: str
+) -> DatasetTerms:
+    """Return the terms in force on a dataset of the proplet that reads a rules file."""
+    return mount_rules.read_terms(find_proplet(call, proplet, rules_file), mount)
+
+
 def report_terms(
     call: CommandContext,
     proplet: str | None,
     rules_file: Path,
+    before: DatasetTerms,
     result: Mapping[str, Any],
     summary: str,
     notes: Sequence[NoteLike],
 ) -> None:
-    """Report the new terms of `result["mount"]` and their gaps, and open its budget's ledger."""
-    mount = result["mount"]
+    """Report a dataset's new terms and their gaps, and open its budget's ledger."""
+    mount = before.dataset
+    lost = describe_lost_access(before, read_terms(call, proplet, rules_file, mount))
     warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
     call.out.result(
         {**result, "file": str(rules_file), "in_force": warning is None},
         f"not in force: {summary}" if warning else summary,
     )
-    for note in filter(None, (warning, *notes)):
+    for note in filter(None, (warning, *notes, lost)):
         call.out.note(note)
     if limit := privacy_budgets_by_mount(mount_rules.read_rules(rules_file)).get(mount):
         _init_ledger(call, rules_file, mount, limit, is_local_proplet=proplet is not None)
@@ -179,26 +209,33 @@ def owner_flags(proplet: str | None, rules_file: Path) -> tuple[str, str]:
 
 def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mount: str) -> None:
     """Warn of exemptions from a mount's sum rule, partners or thresholds, and of missing data."""
-    grants = mount_rules.read_rules(rules_file)
-    min_devices = max((grant.sum_of or 0 for grant in grants if grant.mount == mount), default=0)
-    owner = owner_flags(proplet, rules_file)
+    terms = read_terms(call, proplet, rules_file, mount)
+    grants = list_shown_grants(terms) if terms.kind is TermsKind.OWN else []
+    device, owner = (
+        proplet or "this device",
+        (*owner_flags(proplet, rules_file), "--dataset", mount),
+    )
+
+    def describe_fix(image: str, *option: str) -> str:
+        served = {purpose.name for purpose in load_purposes().served_by(image)}
+        selector = () if served else ("--image", format_image(image))
+        noun = "stats" if STATISTICS in served else "data"
+        command = shlex.join(("roost", noun, "allow", *owner, *selector, *option))
+        return f"To restrict it too, run `{command}`"
+
     for image in exempt_programs(grants, mount):
-        rule = ("--dataset", mount, "--image", image, "--sum-of", str(min_devices))
-        call.out.note(
-            f"{describe_exemption(image, mount, proplet or 'this device')}. To restrict it too, "
-            f"run `{shlex.join(('roost', 'data', 'allow', *owner, *rule))}`"
-        )
-    partners = {partner for grant in grants if grant.mount == mount for partner in grant.partners}
+        fix = describe_fix(image, "--sum-of", str(max(grant.sum_of or 0 for grant in grants)))
+        call.out.note(f"{describe_exemption(image, mount, device)}. {fix}")
+    partners = {partner for grant in grants for partner in grant.partners}
     for image in programs_without_partners(grants, mount):
-        rule = ("--dataset", mount, "--image", image, "--partner", ",".join(sorted(partners)))
-        call.out.note(
-            f"{describe_partner_exemption(image, mount, proplet or 'this device')}. Remove its "
-            f"entry, or run `{shlex.join(('roost', 'data', 'allow', *owner, *rule))}`"
-        )
+        fix = describe_fix(image, "--partner", ",".join(sorted(partners)))
+        call.out.note(f"{describe_partner_exemption(image, mount, device)}. {fix}")
     if gap := describe_column_gap(grants, mount):
         call.out.note(gap)
-    if gap := describe_requester_gap(grants, mount):
-        call.out.warn(f"{gap.text} in {rules_file}")
+    users = ",".join(sorted({user for grant in grants for user in grant.requesters or ()}))
+    for image in programs_without_requesters(grants, mount):
+        fix = describe_fix(image, "--requester", users or "USER")
+        call.out.warn(f"{describe_requester_exemption(image, mount)}. {fix}")
     if warning := describe_replaced_thresholds(grants, mount):
         call.out.note(warning)
     if not rules_file.parent.joinpath(mount).is_dir():

@@ -7,12 +7,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from roost.chassis.installed_purposes import load_purposes
 from roost.cli.commands.datasets.policy_options import (
     delta_option,
     epsilon_option,
     file_option,
     parse_partners,
     partner_option,
+    read_terms,
     report_terms,
     requester_option,
     resolve_budget,
@@ -22,33 +24,38 @@ from roost.cli.commands.datasets.policy_options import (
 from roost.cli.device.combined_terms import CombinedTerms
 from roost.cli.device.decision_note import note_option
 from roost.cli.device.policy_descriptions import (
-    STATISTICS_TOPICS,
     describe_budget,
     describe_partners,
     describe_requesters,
     describe_settings,
     describe_sum_rule,
-    is_statistics_grant,
-    is_trees_grant,
 )
 from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, with_local_options
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
+from roost.client_wasm import ANALYSES, STATISTICS, TREES
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
-from roost.protocol.round.model_types.tree_terms import TREES_ANALYSIS
+from roost.proplet.core.effective_terms import has_own_terms
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules
+from roost.site.device.term_entries import (
+    STATISTICS_TOPICS,
+    Entries,
+    drop_defaults,
+    is_statistics_grant,
+    raise_levels,
+    remove_readers,
+)
 from roost.tables.dictionary.visits import visit_columns
 from roost.tables.public_columns import DataDictionary
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.notes import Note, NoteLike
 
-DEFAULT_MIN_SUBSET: Final = 5
+_DEFAULTS: Final = load_purposes()[STATISTICS].settings or {}
 PER_DEVICE_MIN_CELL: Final = 5
 """The default smallest cell of results that no other device's rows hide."""
 _MAX_THRESHOLD: Final = 1_000_000
@@ -77,7 +84,7 @@ study_term_options = combine_options(
         "--min-subset",
         type=_THRESHOLD,
         metavar="PEOPLE",
-        show_default=str(DEFAULT_MIN_SUBSET),
+        show_default=str(_DEFAULTS["min_subset"]),
         help="Refuse a query that selects, excludes or groups fewer of this device's people.",
     ),
     click.option(
@@ -116,8 +123,8 @@ class StatisticsTerms:
     cls=SectionedCommand,
     sections={
         "Data": "--dataset --on --dir --reset",
-        "Disclosure control": "--analyses --columns --min-subset --min-cell --per-device "
-        "--requester",
+        "Disclosure control": "--analyses --columns --min-subset --min-count --min-cell "
+        "--per-device --requester",
         "Secure aggregation": "--partner --sum-of",
         "Privacy budget": "--epsilon --delta",
     },
@@ -126,6 +133,13 @@ class StatisticsTerms:
 @on_option("proplet", help="Proplet that has the table.")
 @file_option
 @study_term_options
+@click.option(
+    "--min-count",
+    type=_THRESHOLD,
+    metavar="PEOPLE",
+    show_default=str(_DEFAULTS["min_count"]),
+    help="Refuse a query that shows totals of all devices about fewer people.",
+)
 @click.option(
     "--per-device/--no-per-device",
     default=None,
@@ -147,6 +161,7 @@ def allow(  # noqa: PLR0913 - one for each option
     columns: tuple[str, ...],
     min_subset: int | None,
     min_cell: int | None,
+    min_count: int | None,
     per_device: bool | None,
     partners: tuple[str, ...],
     requesters: tuple[str, ...],
@@ -157,18 +172,18 @@ def allow(  # noqa: PLR0913 - one for each option
 ) -> None:
     """Allow statistics on this device's table, on the owner's terms.
 
-    Results leave the device only in secure sums, and programs that are not allowed separately lose
-    access to the table. Run it again to change a term or to allow an upgraded statistics guest: the
-    other terms are kept.
+    Results leave the device only in secure sums. A table's first own terms replace all its default
+    terms. Run the command again to change a term: the other terms are kept.
     """
     require_id("dataset", mount)
     rules_file = select_rules_file(call, proplet, file)
-    before = mount_rules.read_rules(rules_file)
+    before = read_terms(call, proplet, rules_file, mount)
     given = {
         "analyses": _parse_analyses(analyses),
         "columns": split_names("--columns", columns),
         "min_subset": min_subset,
         "min_cell": min_cell,
+        "min_count": min_count,
         "per_device": per_device,
     }
     users = split_names("--requester", requesters)
@@ -177,25 +192,19 @@ def allow(  # noqa: PLR0913 - one for each option
     )
     limit = resolve_budget(grant.budget, epsilon, delta)
     grant = replace(grant, budget=limit)
-    is_new = write_grant(rules_file, grant)
+    is_new = write_grant(rules_file, grant, reset=reset)
     notes: list[NoteLike] = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
-    notes += describe_renewal(find_outdated_entries(before, mount))
-    if not any(grant.mount == mount for grant in before):
-        notes.append(
-            f"no other program may read {mount!r} now; `roost data allow` adds training with "
-            "--training, --sum-of or --epsilon"
-        )
     result = {
-        "mount": mount, "images": _guest_images(), "sum_of": grant.sum_of,
+        "mount": mount, "images": [load_purposes()[STATISTICS].image], "sum_of": grant.sum_of,
         "partners": list(grant.partners), "requesters": grant.requesters,
         "settings": grant.settings, "budget": limit and asdict(limit), "new": is_new,
     }  # fmt: skip
     lines = [f"statistics on {mount!r} are allowed ({rules_file}):", *describe_terms(grant)]
-    entries = [g for g in mount_rules.read_rules(rules_file) if g.mount == mount]
-    combined = CombinedTerms.of([g for g in entries if g.admits(stats_guest_digest())])
+    grants = read_terms(call, proplet, rules_file, mount).grants
+    combined = CombinedTerms.of([g for g in grants if g.admits(load_purposes()[STATISTICS].guest)])
     if additions := combined.describe_additions(CombinedTerms.of([grant])):
         lines.append(f"but other entries, such as the one for trees, are stricter: {additions}")
-    report_terms(call, proplet, rules_file, result, "\n  ".join(lines), notes)
+    report_terms(call, proplet, rules_file, before, result, "\n  ".join(lines), notes)
 
 
 def proposed_terms(study: DataDictionary) -> StatisticsTerms:
@@ -233,10 +242,10 @@ def proposed_terms(study: DataDictionary) -> StatisticsTerms:
     return StatisticsTerms(settings, settings.pop("sum_of", None), settings.pop("requesters", None))
 
 
-def _guest_images() -> list[str]:
-    # Stored: 0.5.0
-    # All devices of a sum run one guest, and other owners may only have allowed an earlier one.
-    return [f"sha256:{digest}" for digest in (stats_guest_digest(), *released_stats_guests())]
+def find_statistics_entries(rules_file: Path, mount: str) -> list[DataAccessGrant]:
+    """Return a mount's entries that `roost stats allow` changes; none under the default terms."""
+    entries = mount_rules.read_entries(rules_file, mount)
+    return list(filter(is_statistics_grant, entries)) if has_own_terms(entries) else []
 
 
 def plan_grant(
@@ -248,11 +257,11 @@ def plan_grant(
         UsageError: If a partner is invalid, or the mount has several such entries.
     """
     grants = mount_rules.read_rules(rules_file)
-    earlier = [g for g in grants if g.mount == mount and is_statistics_grant(g) and not terms.reset]
+    earlier = [] if terms.reset else find_statistics_entries(rules_file, mount)
     if len(earlier) > 1:
         raise UsageError(
-            f"{rules_file} has {len(earlier)} statistics entries for {mount!r}; edit the file by "
-            "hand, or replace them all with --reset in `roost stats allow`"
+            f"{rules_file} has {len(earlier)} statistics entries for {mount!r}; replace them "
+            "all with --reset in `roost stats allow`"
         )
     previous = earlier[0] if earlier else DataAccessGrant(mount, frozenset(), ())
     settings = _merge_settings(previous.settings, terms.settings)
@@ -260,7 +269,7 @@ def plan_grant(
     users = terms.requesters
     return DataAccessGrant(
         mount,
-        frozenset(image.removeprefix("sha256:") for image in _guest_images()),
+        frozenset({load_purposes()[STATISTICS].image}),
         (STATISTICS_TOPICS,),
         sum_of=terms.sum_of or previous.sum_of or MIN_SUM_DEVICES,
         budget=privacy_budgets_by_mount(grants).get(mount),
@@ -270,41 +279,25 @@ def plan_grant(
     )
 
 
-def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
-    """Replace a mount's statistics entries durably, and return whether the entry is new.
+def write_grant(rules_file: Path, grant: DataAccessGrant, *, reset: bool = False) -> bool:
+    """Replace a mount's statistics entries durably, and return whether an entry changed.
 
-    An earlier guest's other entries are renewed too. Otherwise the device would choose the
-    current guest, which could then fit no trees, and which those entries' terms would not bind.
+    Entries of other forms keep their conditions for statistics, unless `reset` discards them. No
+    other purpose gains anything.
     """
-    outdated = find_outdated_entries(mount_rules.read_rules(rules_file), grant.mount)
-    added = mount_rules.add_grant(
-        rules_file, grant.mount, _guest_images(), list(grant.topics), reports=False,
-        sum_of=grant.sum_of, budget=grant.budget, partners=grant.partners, settings=grant.settings,
-        requesters=grant.requesters, renews=outdated.__contains__,
-        replaces=lambda other: other.mount == grant.mount and is_statistics_grant(other),
-    )  # fmt: skip
-    return added is not None
 
+    def plan(_dataset: str, entries: Entries) -> Entries:
+        others: list[DataAccessGrant] = []
+        for entry in raise_levels(drop_defaults(entries), [STATISTICS]):
+            if not is_statistics_grant(entry):
+                others += remove_readers([entry], [STATISTICS]) if reset else [entry]
+            elif entry.images:
+                others += remove_readers([entry], [STATISTICS])
+        return [*others, grant]
 
-# Stored: 0.5.0
-def find_outdated_entries(grants: Sequence[DataAccessGrant], mount: str) -> list[DataAccessGrant]:
-    """Return a mount's entries for trees and its handwritten ones that only earlier guests have."""
-    current, released = stats_guest_digest(), released_stats_guests().keys()
-    others = [grant for grant in grants if grant.mount == mount and not is_statistics_grant(grant)]
-    renewed = {is_trees_grant(grant) for grant in others if current in grant.images}
-    return [
-        grant
-        for grant in others
-        if grant.images & released
-        and not grant.admits(current)
-        and is_trees_grant(grant) not in renewed
-    ]
-
-
-def describe_renewal(outdated: Sequence[DataAccessGrant]) -> list[str]:
-    """Return notes on the outdated entries that `write_grant` renews."""
-    kinds = {"terms for trees" if is_trees_grant(g) else "handwritten terms" for g in outdated}
-    return [f"the {kind} now also cover this release's statistics guest" for kind in sorted(kinds)]
+    return mount_rules.edit_terms(
+        rules_file, [grant.mount], plan, budget=grant.budget, partners=grant.partners
+    )
 
 
 def describe_terms(grant: DataAccessGrant) -> list[str]:
@@ -320,7 +313,7 @@ def describe_terms(grant: DataAccessGrant) -> list[str]:
 
 def _merge_settings(earlier: dict[str, Any] | None, given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the earlier settings, or else the defaults, updated with the given options."""
-    settings = {"min_subset": DEFAULT_MIN_SUBSET} if earlier is None else earlier
+    settings = dict(_DEFAULTS) if earlier is None else earlier
     settings |= {name: value for name, value in given.items() if value is not None}
     if given.get("per_device"):
         settings.setdefault("min_cell", PER_DEVICE_MIN_CELL)
@@ -335,7 +328,7 @@ def _parse_analyses(values: Sequence[str]) -> list[str] | None:
     """
     names = split_names("--analyses", values)
     for name in names or ():
-        if name == TREES_ANALYSIS:
+        if name == TREES:
             raise UsageError("trees have their own terms; run `roost data allow --trees`")
         if name not in ANALYSES:
             raise UsageError(f"unknown analysis {name!r:.80}; choose from {', '.join(ANALYSES)}")

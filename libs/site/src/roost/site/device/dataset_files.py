@@ -9,9 +9,8 @@ from itertools import combinations
 from pathlib import Path
 from typing import Final
 
-from roost import client_wasm
 from roost.chassis.files import safe_filename
-from roost.chassis.transfer.blobs import file_sha256
+from roost.chassis.installed_purposes import load_purposes
 from roost.proplet.adapters.checkpoints import checkpoint_name
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.adapters.logs.egress_log import read_egress_log
@@ -94,9 +93,7 @@ def _list_mount_sets(proplet: LocalProplet, dataset: str) -> list[tuple[str, ...
 
 def _list_programs(proplet: LocalProplet) -> set[str]:
     """Return the identities of the guests, programs and projects that this device knows."""
-    guests = (client_wasm.guest_path(), client_wasm.stats_guest_path())
-    known = {*map(file_sha256, (*guests, *client_wasm.released_guests()))}
-    known.update(client_wasm.released_stats_guests())
+    known = {digest for p in load_purposes() for digest in (p.guest, *p.released)}
     known.update(image for grant in read_rules(proplet.rules) for image in grant.images)
     known.update(version.digest for version in DeviceProjects(proplet).versions())
     known.update(PROGRAM_SCHEME + name for file in proplet.programs for name in read_programs(file))

@@ -114,8 +114,7 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
         f"Your decisions, the terms and the privacy ledger stay, and apply if {dataset!r} is "
         "imported again."
         if has_terms
-        else f"Your decisions stay. {dataset!r} has no terms, so any task may read it if it is "
-        "imported again."
+        else f"Your decisions stay. {dataset!r} gets the default terms if it is imported again."
     )
     if withheld:
         kept.append(

@@ -1,36 +1,45 @@
-"""Reading and extending a proplet's `mounts.toml` (rules GUEST-040 and following).
+"""Reading and editing a proplet's `mounts.toml` (rules GUEST-040 and following).
 
-Existing lines are preserved, except for a budget's values, a partner's outdated fingerprint and
-entries that are replaced. New entries are appended, and the file is replaced atomically so
-that a proplet never reads a partial one.
+The lines of unchanged entries are preserved. Each edit replaces the file atomically, because a
+running proplet would apply one new entry without the limits of the others.
 """
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from roost.chassis.files import write_atomic
+from roost.chassis.installed_purposes import load_purposes
 from roost.chassis.toml import parse_toml
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
-from roost.client_wasm import guest_digest, released_guests
 from roost.proplet.core.data_grants import (
     ANY,
     DataAccessGrant,
     InvalidRulesError,
     PrivacyBudgetLimit,
-    privacy_budgets_by_mount,
     read_grants,
 )
+from roost.proplet.core.effective_terms import DatasetTerms, effective_terms
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.decision_history import Setting, Settings, record_change
 from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.local_proplets import LocalProplet
+from roost.site.device.site_trust import trusts_site
+from roost.site.device.term_entries import (
+    Entries,
+    drop_defaults,
+    keep_defaults,
+    raise_levels,
+    readers_named_by,
+    remove_readers,
+)
 from roost.site.device.toml_editing import Table, append_table, edit_toml, format_toml, set_table
-from roost.wire.topic_syntax import covers
+from roost.wire.purposes import is_reserved_image, parse_purpose_image
 
 TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 _DIGEST = re.compile(r"(?:sha256:|blob:[A-Za-z0-9._-]+/)([0-9a-f]{64})")
@@ -45,6 +54,8 @@ def image_name_in_rules(image: str) -> str:
     """
     if image in (ANY, "any"):
         return ANY
+    if is_reserved_image(image):
+        raise UsageError(f"{image} is reserved for a purpose, and cannot name a program")
     if image.startswith(PROGRAM_SCHEME):
         return image_reader_id(image) or image
     match = _DIGEST.fullmatch(image)
@@ -92,80 +103,39 @@ def state_dir_of_rules_file(file: Path) -> Path:
     return file.absolute().parent.parent / "state"
 
 
-def select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
-    """Return the entries that another program needs to have a mount's terms for training.
-
-    These are the current training guest's entries, or else those of all released guests, of which
-    the strictest binds. A proplet combines topics and reports instead, so they are limited to
-    those of the newest guest that has an entry.
-    """
-    # Stored: 0.5.0, whose owners' terms name only released guests.
-    guests = [guest_digest(), *map(file_sha256, released_guests())]
-    by_guest = ([entry for entry in entries if guest in entry.images] for guest in guests)
-    newest = next(filter(None, by_guest), [])
-    if not newest or guest_digest() in newest[0].images:
-        return newest
-    topics = [topic for entry in newest for topic in entry.topics]
-    return [
-        replace(
-            entry,
-            topics=tuple(t for t in entry.topics if any(covers(wide, t) for wide in topics)),
-            reports=entry.reports and any(own.reports for own in newest),
-        )
-        for entry in entries
-        if not entry.images.isdisjoint(guests)
-    ]
+def read_entries(file: Path, dataset: str) -> list[DataAccessGrant]:
+    """Return one dataset's entries as they are stored. Raise `UsageError` like `read_rules`."""
+    return [entry for entry in read_rules(file) if entry.mount == dataset]
 
 
-def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
-    """Allow images to read a mount on its terms for training.
-
-    Returns:
-        Whether an entry was added.
-
-    Raises:
-        UsageError: If no training guest may read the mount, or the file has errors.
-    """
-    grants = select_training_terms([grant for grant in read_rules(file) if grant.mount == mount])
-    if not grants:
-        raise UsageError(
-            f"{file} does not allow any training guest to read {mount!r}, so there is nothing to "
-            "renew; omit --renew and specify the terms, such as --topic"
-        )
-    return copy_grants(file, grants, images)
+def read_terms(proplet: LocalProplet, dataset: str) -> DatasetTerms:
+    """Return the terms in force on a dataset. Raise `UsageError` like `read_rules`."""
+    entries = read_rules(proplet.rules)
+    return effective_terms(entries, dataset, load_purposes(), trusts_site=trusts_site(proplet))
 
 
-def copy_grants(file: Path, grants: Sequence[DataAccessGrant], images: list[str]) -> bool:
+def copy_grants(file: Path, grants: Entries, images: list[str]) -> bool:
     """Give images the terms of existing grants, and return whether an entry was added.
 
-    All entries are written at once, because a running proplet would apply one without the
-    limits of the others.
+    A dataset that has the default terms retains them.
     """
-    with lock_for_edit(file) as target:
-        before = read_rules(file)
-        copies = _new_copies(grants, images, before)
-        if copies:
-            _write_edit(file, target, before, lambda document: _append_entries(document, copies))
-    return bool(copies)
+    readers = frozenset(image.removeprefix("sha256:") for image in images)
+
+    def plan(dataset: str, entries: Entries) -> Entries:
+        copies = [replace(grant, images=readers) for grant in grants if grant.mount == dataset]
+        return keep_defaults(dataset, entries, [*entries, *copies])
+
+    return edit_terms(file, dict.fromkeys(grant.mount for grant in grants), plan)
 
 
-def _new_copies(
-    grants: Sequence[DataAccessGrant], images: list[str], existing: Sequence[DataAccessGrant]
-) -> list[dict[str, object]]:
-    """Return the keys of entries that give images the terms of grants, except existing ones."""
-    known, copies = [replace(grant, budget=None) for grant in existing], []
-    for grant in grants:
-        values = _present_keys(
-            mount=grant.mount, images=images, topics=list(grant.topics),
-            reports=grant.reports or None, sum_of=grant.sum_of, numbers=grant.numbers,
-            partners=list(grant.partners) or None,
-            requesters=None if grant.requesters is None else list(grant.requesters),
-            settings=grant.settings,
-        )  # fmt: skip
-        if (entry := _parse_entry(values)) not in known:
-            known.append(entry)
-            copies.append(values)
-    return copies
+def _format_entry(entry: DataAccessGrant) -> dict[str, object]:
+    images = [i if i == ANY or ":" in i else f"sha256:{i}" for i in sorted(entry.images)]
+    return _present_keys(
+        mount=entry.mount, images=images, topics=list(entry.topics), reports=entry.reports or None,
+        sum_of=entry.sum_of, numbers=entry.numbers, partners=list(entry.partners) or None,
+        requesters=None if entry.requesters is None else list(entry.requesters),
+        settings=entry.settings,
+    )  # fmt: skip
 
 
 def _present_keys(**keys: object) -> dict[str, object]:
@@ -177,17 +147,83 @@ def _parse_entry(values: Mapping[str, object]) -> DataAccessGrant:
     return entry
 
 
-def _write_edit(
-    file: Path, target: Path, before: Sequence[DataAccessGrant], change: Callable[[Table], None]
-) -> None:
-    """Apply a change to a locked rules file, and record it in the owner's history."""
-    new = edit_toml(file, change)
-    if _parse(str(file), new) != before:  # A new entry may conflict with others.
-        record_change(target, read_settings(target), _describe_terms(new))
-        try:
-            write_atomic(target, new)
-        except OSError as error:
-            raise UsageError(f"cannot write {file}: {error.strerror}") from error
+def edit_terms(
+    file: Path,
+    datasets: Iterable[str],
+    plan: Callable[[str, Entries], Entries],
+    *,
+    budget: PrivacyBudgetLimit | None = None,
+    partners: Sequence[str] = (),
+) -> bool:
+    """Replace datasets' entries in one write, which the owner's history records.
+
+    Args:
+        file: The rules file.
+        datasets: The names of the datasets.
+        plan: Maps a dataset's name and entries to its new entries. It runs while the file is
+            locked, so that it cannot undo another command's change.
+        budget: The datasets' new privacy budget, or None to leave their budgets unchanged.
+        partners: Fingerprints that replace any others for the same devices throughout the file,
+            because a device has one key.
+
+    Returns:
+        Whether an entry changed.
+
+    Raises:
+        UsageError: If the file or a new entry is invalid, or the file cannot be written.
+    """
+    with lock_for_edit(file) as target:
+        before = read_rules(file)
+        stored = [_update_fingerprints(entry, partners) for entry in before]
+        planned = {
+            name: _normalize(plan(name, entries), entries)
+            for name in datasets
+            for entries in [[entry for entry in stored if entry.mount == name]]
+        }
+
+        def change(document: Table) -> None:
+            tables = document.get("allow", [])
+            for table, old, new in zip(tables, before, stored, strict=False):
+                if old != new:
+                    set_table(table, {**table, "partners": list(new.partners)})
+            _replace_tables(document, stored[: len(tables)], planned)
+            if budget is not None:
+                for name in planned:
+                    _set_budget(document, name, budget)
+
+        content = edit_toml(file, change)
+        after = _parse(str(file), content)  # A new entry may conflict with others.
+        if after != before:
+            record_change(target, read_settings(target), _describe_terms(content))
+            try:
+                write_atomic(target, content)
+            except OSError as error:
+                raise UsageError(f"cannot write {file}: {error.strerror}") from error
+    return [*map(_format_entry, after)] != [*map(_format_entry, before)]
+
+
+def _normalize(planned: Entries, earlier: Entries) -> list[DataAccessGrant]:
+    """Validate entries, and return the distinct ones as `read_rules` would return them."""
+    budget = earlier[0].budget if earlier else None
+    entries = (_parse_entry(_format_entry(entry)) for entry in planned)
+    return list(dict.fromkeys(entry.with_budget(budget) if budget else entry for entry in entries))
+
+
+def _replace_tables(document: Table, stored: Entries, planned: Mapping[str, Entries]) -> None:
+    """Write changed entries over the tables of removed ones, so that comments stay in place."""
+    removed = []
+    for name, entries in planned.items():
+        free = [n for n, old in enumerate(stored) if old.mount == name and old not in entries]
+        for entry in entries:
+            if entry in stored:
+                continue
+            if free:
+                set_table(document["allow"][free.pop(0)], _format_entry(entry))
+            else:
+                append_table(document, "allow", _format_entry(entry))
+        removed += free
+    for index in sorted(removed, reverse=True):
+        del document["allow"][index]
 
 
 def add_grant(  # noqa: PLR0913 - one for each key of an entry
@@ -203,20 +239,16 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     partners: Sequence[str] = (),
     settings: Mapping[str, object] | None = None,
     requesters: Sequence[str] | None = None,
-    replaces: Callable[[DataAccessGrant], bool] = lambda _grant: False,
-    replaces_requesters: bool = False,
-    renews: Callable[[DataAccessGrant], bool] = lambda _grant: False,
-) -> DataAccessGrant | None:
-    """Add an access grant to a `mounts.toml` file, and set the mount's privacy budget if given.
+    reset: bool = False,
+) -> bool:
+    """Add an entry to a dataset's own terms, and set the dataset's privacy budget if given.
 
-    Entries for which `replaces` is true are removed. A device has one key, so the fingerprints in
-    `partners` also replace any others for the same devices throughout the file. With
-    `replaces_requesters`, `requesters` also applies to the other entries for just these images.
-    Entries for which `renews` is true are copied for the first image in the same write, because
-    a running proplet would apply either entry without the other's limits.
+    The purposes among `images` are raised to this release's level in the other entries too, and
+    `requesters` also applies to the other entries for just these images. With `reset`, the images
+    lose their earlier entries.
 
     Returns:
-        The new entry, or None if the file already had it.
+        Whether an entry changed.
 
     Raises:
         UsageError: If the file or the new entry is invalid, or the file cannot be written.
@@ -226,37 +258,22 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
         numbers=numbers, partners=list(partners) or None,
         requesters=None if requesters is None else list(requesters), settings=settings,
     )  # fmt: skip
-    with lock_for_edit(file) as target:
-        grants = read_rules(file)
-        entry = _parse_entry(values)
-        old_budget = privacy_budgets_by_mount(grants).get(mount)
-        stored = entry if old_budget is None else entry.with_budget(old_budget)
+    entry = _parse_entry(values)
 
-        def change(document: Table) -> None:
-            tables = document.get("allow", [])
-            for table, grant in zip(tables, grants, strict=False):
-                _update_fingerprints(table, partners)
-                if replaces_requesters and grant.mount == mount and grant.images <= entry.images:
-                    set_table(table, {**table, "requesters": values["requesters"]})
-            copies = [
-                {**table, "images": images[:1]}
-                for table, grant in zip(tables, grants, strict=False)
-                if renews(grant)
+    def plan(_dataset: str, entries: Entries) -> Entries:
+        # An entry without readers and conditions only kept the dataset closed.
+        others = [e for e in drop_defaults(entries) if e.images or e.sum_of or e.is_announced]
+        if reset:
+            others = remove_readers(others, readers_named_by(entry.images))
+        others = raise_levels(others, readers_named_by(filter(parse_purpose_image, entry.images)))
+        if requesters is not None:
+            others = [
+                replace(e, requesters=entry.requesters) if e.images <= entry.images else e
+                for e in others
             ]
-            outdated = [
-                n for n in range(len(tables)) if replaces(grants[n]) and grants[n] != stored
-            ]
-            if stored not in grants and values not in list(tables):
-                _add(document, values, outdated.pop() if outdated else None)
-            for index in reversed(outdated):
-                if tables[index] != values:
-                    del tables[index]
-            _append_entries(document, copies)
-            if budget is not None:
-                _set_budget(document, mount, budget)
+        return [*others, entry]
 
-        _write_edit(file, target, grants, change)
-    return None if stored in grants else entry
+    return edit_terms(file, [mount], plan, budget=budget, partners=partners)
 
 
 def read_settings(file: Path) -> Settings:
@@ -292,22 +309,10 @@ def _parse(name: str, content: bytes) -> tuple[DataAccessGrant, ...]:
         raise UsageError(str(error)) from error
 
 
-def _append_entries(document: Table, entries: Sequence[Mapping[str, object]]) -> None:
-    for entry in entries:
-        append_table(document, "allow", entry)
-
-
-def _add(document: Table, values: Mapping[str, object], replaced: int | None) -> None:
-    if replaced is None:
-        append_table(document, "allow", values)
-    else:
-        set_table(document["allow"][replaced], values)
-
-
-def _update_fingerprints(table: Table, partners: Sequence[str]) -> None:
+def _update_fingerprints(entry: DataAccessGrant, partners: Sequence[str]) -> DataAccessGrant:
     current = {partner_name(partner): partner for partner in partners}
-    for index, partner in enumerate(table.get("partners", ())):
-        table["partners"][index] = current.get(partner_name(partner), partner)
+    updated = {current.get(partner_name(partner), partner) for partner in entry.partners}
+    return replace(entry, partners=tuple(sorted(updated)))
 
 
 def _set_budget(document: Table, mount: str, budget: PrivacyBudgetLimit) -> None:
