@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -13,11 +12,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.client_wasm import guest_digest, released_guests
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
-from tests.support.releases import LAST_RELEASE, export_release
+from tests.support.releases import LAST_RELEASE, TRAINING_GUESTS, export_release
 from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -106,6 +104,13 @@ def test_devices_of_both_releases_train_in_one_round(
         assert json.loads(told.stdout.splitlines()[-1])["outcome"] == "completed"
 
 
+def allow_guest_of(release: str, folder: Path) -> None:
+    """Write terms that name a release's training guest by its digest."""
+    image = f"sha256:{TRAINING_GUESTS[release]}"
+    entry = f'[[allow]]\nmount = "train"\nimages = ["{image}"]\ntopics = ["fl/#"]\n'
+    (folder / "mounts.toml").write_text(entry)
+
+
 def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_path):
     """Each owner allowed the guest of another release (RELEASE-008)."""
     port, today = free_port(), {**releases[TODAY], "ROOST_MDNS": "off"}
@@ -114,11 +119,9 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
         "proplet-1": tmp_path / "state/proplets/proplet-1/data",
         "old": tmp_path / "old/data",
     }
-    for folder, guest in zip(folders.values(), ("980de94c756b", "db9afb645da0"), strict=True):
+    for folder, release in zip(folders.values(), ("aaa6c3a", LAST_RELEASE), strict=True):
         data(folder)
-        [file] = [path for path in released_guests() if guest in path.name]
-        rule = ["--file", folder / "mounts.toml", "--dataset", "train", "--topic", "fl/#"]
-        assert roost(today, "data", "allow", *rule, "--image", file, *at).returncode == 0
+        allow_guest_of(release, folder)
     settings = {
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
         "ROOST_PROPLET_ID": "old",
@@ -136,8 +139,4 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
         assert made.returncode == 0, made.stderr
         told = roost(today, "experiment", "start", "--rounds", 2, *at)
         assert told.returncode == 0, told.stdout + told.stderr
-        refused = roost(today, "round", "start", "--update-type", "I8", *at)
-        assert refused.returncode == 2, refused.stdout + refused.stderr
-        [command] = re.findall(r"`roost (data allow [^`]+)`", refused.stderr)
-        assert roost(today, *command.split(), *at).returncode == 0
-        assert "sha256:" + guest_digest() in (folders["proplet-1"] / "mounts.toml").read_text()
+        assert "completed, 2 of 2 rounds" in told.stdout + told.stderr

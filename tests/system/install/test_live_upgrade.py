@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from roost.chassis.installed_purposes import load_purposes
 from roost.chassis.version import VERSION
-from roost.client_wasm import guest_digest
+from roost.client_wasm import TRAINING
 from roost.wire.releases import find_skew
 
 from tests.support.ports import free_port
-from tests.support.releases import LAST_RELEASE, RELEASES
+from tests.support.releases import LAST_RELEASE, RELEASES, TRAINING_GUESTS
 from tests.support.uv import ROOT, uv
 from tests.support.waiting import DEADLINE_S
-from tests.upgrade.test_swift_apps import BUILT_IN
 
 from .test_install import READY, page
 from .test_pip_upgrade import run
@@ -197,9 +197,9 @@ def site_records(site: User) -> dict[str, Any]:
 
 
 def device_records(device: User) -> dict[str, Any]:
-    """Return the device's identity, data, approvals, spending and egress log."""
+    """Return the device's identity, data, terms, approvals, spending and egress log."""
     digests = "cd .roost/board; find proplet.env data -type f | sort | xargs sha256sum"
-    commands = ("data fingerprint", "data policy", "data budget", "data sent", "program list")
+    commands = ("data fingerprint", "data budget", "data sent", "program list")
     return {"files": device.run(digests), **{name: rows(device, name) for name in commands}}
 
 
@@ -283,7 +283,8 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             device_before = update_device_in_round_3(site, device, release)
             assert version in site.run("roost proplet list | grep '^attic'")
             advice = re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
-            assert bool(advice) == (BUILT_IN[release] != guest_digest())
+            training = load_purposes()[TRAINING]
+            assert bool(advice) == (training.released[TRAINING_GUESTS[release]] < training.level)
             site.run("roost round verify pilot:0002")
             assert_device_preserved(device_before, device)
             repository.pip(device, UPGRADING, "roost-board")

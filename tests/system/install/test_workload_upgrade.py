@@ -7,12 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.client_wasm import guest_digest
 
 from tests.support.ports import free_port
-from tests.support.releases import LAST_RELEASE, RELEASES
+from tests.support.releases import LAST_RELEASE, RELEASES, TRAINING_GUESTS
 from tests.support.waiting import DEADLINE_S, wait_until
-from tests.upgrade.test_swift_apps import BUILT_IN
 
 from .test_install import READY, page
 from .test_live_upgrade import (
@@ -193,7 +191,7 @@ def use_orchard(site: User) -> list[dict[str, Any]]:
     start = f"roost experiment start --dataset orchard --on {ORCHARD_DEVICES} --rounds 1"
     assert "completed, 1 of 1 rounds" in site.run(f"{start} --sum-of 3")
     results = rows(site, "stats describe weight --dataset orchard --quantiles ''")
-    # A newer client adds a note about the checks that an old guest lacks.
+    # The notes differ between releases.
     return [{name: row[name] for name in row if name != "notes"} for row in results]
 
 
@@ -237,11 +235,11 @@ def install(repository: Repository, folder: Path, package: str, *other_packages:
 
 
 def assert_terms_name_old_guest(release: str, *owners: User) -> None:
-    """Check that the upgrade did not allow the new training guest on any owner's behalf."""
+    """Check that the upgrade did not rewrite any owner's terms."""
     for owner in owners:
-        terms = owner.run("roost data policy --json")
-        assert BUILT_IN[release] in terms
-        assert guest_digest() == BUILT_IN[release] or guest_digest() not in terms
+        terms = owner.run("find .roost -name mounts.toml | xargs cat")
+        assert TRAINING_GUESTS[release] in terms
+        assert "program:roost-" not in terms
 
 
 def assert_healthy(site: User, *devices: User) -> None:
@@ -265,7 +263,7 @@ def update_late_devices(site: User, release: str, version: str) -> str:
 def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, release):
     """Round 2 of the project spans the site's upgrade, and round 3 the upgrade of `attic`.
 
-    No owner allows the new guests. The device `shed` stays on the previous release; after an
+    No owner changes any terms. The device `shed` stays on the previous release; after an
     earlier one, both devices are first updated over the air.
     """
     can_collect = release != "800f087e"  # 0.4.0 added `data collect` and `model serve`.

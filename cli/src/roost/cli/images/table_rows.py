@@ -25,7 +25,7 @@ COLUMNS = ("image", "size", "from", "signatures", "running_on", "tasks")
 def image_rows(connection: BrokerConnection) -> list[Row]:
     """Return a row for each image that the broker offers or that a retained task refers to.
 
-    The current training guest comes first, since guests of earlier releases are offered as well.
+    The current training guest comes first, since the previous release's guests are offered as well.
     """
     retained = connection.collect(BLOB_MANIFEST.filter, BLOB_SIGNATURES.filter, tasks.STATE.filter)
     tasks_by_image: defaultdict[str, list[TaskState]] = defaultdict(list)

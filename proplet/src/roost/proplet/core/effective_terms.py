@@ -71,7 +71,7 @@ def effective_terms(
         trusts_site: Whether the owner trusts the site, which matters only without own terms.
     """
     listed = [entry for entry in entries if entry.mount == dataset]
-    if has_own_terms(listed):
+    if has_own_terms(listed, catalog):
         return DatasetTerms(dataset, TermsKind.OWN, _expand(listed, catalog, GrantOrigin.OWNER))
     if trusts_site:
         levels = tuple(PurposeLevel(purpose.name, purpose.level) for purpose in catalog)
@@ -93,9 +93,11 @@ def effective_terms(
     return DatasetTerms(dataset, TermsKind.DEFAULT, grants)
 
 
-def has_own_terms(entries: Sequence[DataAccessGrant]) -> bool:
+def has_own_terms(entries: Sequence[DataAccessGrant], catalog: PurposeCatalog) -> bool:
     """Return whether one dataset's entries replace the default terms."""
-    keeps_defaults = any(DEFAULTS_IMAGE in entry.images for entry in entries)
+    images = {image for entry in entries for image in entry.images}
+    # Stored: 0.6.0, whose commands do not remove the marker. No approval names a built-in digest.
+    keeps_defaults = DEFAULTS_IMAGE in images and not any(map(catalog.served_by, images))
     return any(entry.budget is not None or not keeps_defaults for entry in entries)
 
 

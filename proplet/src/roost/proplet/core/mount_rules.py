@@ -39,7 +39,9 @@ class MountRules:
         entries = dict[str, list[DataAccessGrant]]()
         for grant in self.grants:
             entries.setdefault(grant.mount, []).append(grant)
-        return self.closed | {name for name in entries if has_own_terms(entries[name])}
+        return self.closed | {
+            name for name in entries if has_own_terms(entries[name], self.catalog)
+        }
 
     def reloaded(self, grants: tuple[DataAccessGrant, ...]) -> "MountRules":
         """Return the access rules after a reload. A mount dropped from the file stays closed."""

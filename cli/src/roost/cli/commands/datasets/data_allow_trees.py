@@ -72,7 +72,7 @@ def allow_trees(
     has_options = accepts_training or terms != StatisticsTerms()
 
     def plan(_dataset: str, entries: Entries) -> Entries:
-        if not (has_options or has_own_terms(entries)):
+        if not (has_options or has_own_terms(entries, load_purposes())):
             request = ConsentRequest(dataset=mount, subject=TREES, sum_of=MIN_SUM_DEVICES)
             return add_consent(entries, request)
         own = drop_defaults(entries)

@@ -245,7 +245,11 @@ def proposed_terms(study: DataDictionary) -> StatisticsTerms:
 def find_statistics_entries(rules_file: Path, mount: str) -> list[DataAccessGrant]:
     """Return a mount's entries that `roost stats allow` changes; none under the default terms."""
     entries = mount_rules.read_entries(rules_file, mount)
-    return list(filter(is_statistics_grant, entries)) if has_own_terms(entries) else []
+    return (
+        list(filter(is_statistics_grant, entries))
+        if has_own_terms(entries, load_purposes())
+        else []
+    )
 
 
 def plan_grant(

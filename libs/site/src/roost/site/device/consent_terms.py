@@ -51,7 +51,7 @@ def add_consent(entries: Entries, request: ConsentRequest) -> list[DataAccessGra
     Raises:
         UsageError: If the terms exclude the request.
     """
-    listed, is_own = drop_defaults(entries), has_own_terms(entries)
+    listed, is_own = drop_defaults(entries), has_own_terms(entries, load_purposes())
     if not request.is_purpose:
         changed = _add_image(listed, request, is_own=is_own)
     elif (purpose := load_purposes().get(request.subject)) is None:

@@ -63,7 +63,7 @@ def withdraw(
 
     def plan(_dataset: str, entries: Entries) -> Entries:
         rest = remove_readers(drop_defaults(entries), readers)
-        if has_own_terms(entries):
+        if has_own_terms(entries, load_purposes()):
             _reject_wildcard(dataset, rest)
             if STATISTICS in readers:
                 rest = pass_limits_to_trees(rest, select_statistics_terms(entries))

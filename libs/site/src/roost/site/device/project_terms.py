@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.mounts import find_binding_mounts, find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
@@ -185,7 +186,11 @@ def _read_binding_terms(version: Version) -> dict[str, list[DataAccessGrant]]:
     for grant in grants:
         if grant.mount in names:
             terms.setdefault(grant.mount, []).append(grant)
-    return {dataset: entries for dataset, entries in terms.items() if has_own_terms(entries)}
+    return {
+        dataset: entries
+        for dataset, entries in terms.items()
+        if has_own_terms(entries, load_purposes())
+    }
 
 
 def _sends(entries: Iterable[DataAccessGrant]) -> bool:

@@ -57,7 +57,7 @@ def drop_defaults(entries: Entries) -> list[DataAccessGrant]:
 def keep_defaults(dataset: str, before: Entries, after: Entries) -> list[DataAccessGrant]:
     """Return changed entries, with the marker of the default terms if the dataset had those."""
     own = drop_defaults(after)
-    if has_own_terms(before):
+    if has_own_terms(before, load_purposes()):
         return own or [DataAccessGrant(dataset, frozenset(), ())]  # No entry would mean defaults.
     if not (own or before):
         return []
