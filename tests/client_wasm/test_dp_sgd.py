@@ -8,9 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-import wasmtime
 from numpy.typing import NDArray
-from roost import client_wasm
 from roost.client_wasm.reference import Layer
 from roost.protocol.round.formats.secure_aggregation_total import HEADER_VALUES, read_total
 from roost.protocol.round.formats.update import parse_update
@@ -18,7 +16,6 @@ from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.privacy import DpSgd
 from roost.protocol.task.privacy_budgets import Cost
 
-from . import runner
 from .runner import IDS, Job, json_model, mount, random_layers, run, safetensors_model
 
 Array = NDArray[Any]
@@ -273,24 +270,6 @@ def test_invalid_job_is_rejected_without_output_or_leaking_data(
     assert (done.code, done.files) == (2, {})
     assert words in done.stderr
     assert "4711" not in done.stderr
-
-
-@pytest.mark.parametrize(
-    "guest",
-    [each for each in client_wasm.released_guests() if b"dp_sgd" not in each.read_bytes()],
-    ids=lambda each: each.stem,
-)
-@pytest.mark.parametrize("name", ["model", "private_model"])
-def test_released_guests_without_dp_sgd_reject_private_requests(
-    guest: Path, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """DP-001."""
-    engine = wasmtime.Engine()
-    compiled = engine, wasmtime.Module.from_file(engine, str(guest))
-    monkeypatch.setattr(runner, "_compiled", lambda: compiled)
-    one = job(random_layers([4, 3], 0), *samples(9, 4, 3))
-    done = run(replace(one, input=name, hyperparams={"dp_sgd": LITTLE}))
-    assert (done.code, done.files, done.stdout) == (2, {}, b"")
 
 
 def test_membership_inference_succeeds_only_without_dp_noise() -> None:

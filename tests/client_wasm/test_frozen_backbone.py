@@ -6,11 +6,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 import wasmtime
-from roost.client_wasm import guest_path
 from roost.modeling.training_memory import estimate_training_memory
 from roost.protocol.round.formats.model import encode_model
 
 from tests.support.frozen_models import GraphSketch, N, frozen_mlp, wide_activations
+from tests.support.releases import read_training_guest
 
 from . import runner
 from .runner import Job, mount, npy, run
@@ -26,8 +26,7 @@ ENTRY_BYTES = 48 + 16 * 4
 def run_unsliced():
     """Return a function that runs a job in a released guest, which computes whole batches."""
     engine = wasmtime.Engine()
-    path = guest_path().with_name("released") / "fl-client-194a8a96c5a1.wasm"
-    compiled = engine, wasmtime.Module.from_file(engine, str(path))
+    compiled = engine, wasmtime.Module(engine, read_training_guest("74215343"))
 
     def run_released(job):
         with pytest.MonkeyPatch.context() as patch:

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.client_wasm import released_guests
 from roost.client_wasm.reference import Layer
 from roost.protocol.round.formats.secure_aggregation_extension import SUM_VALUES
 from roost.protocol.round.formats.secure_aggregation_total import read_total
@@ -135,9 +134,3 @@ def test_invalid_settings_are_rejected(hyperparams, classes, message):
     model = safetensors_model([Layer(np.zeros((classes, 2)), np.zeros(classes))])
     result = run(Job(model, mount(*sample(50)), json.dumps(hyperparams)))
     assert (result.code, message in result.stderr) == (2, True), result.stderr
-
-
-def test_released_guests_reject_unknown_settings_instead_of_ignoring_them():
-    for path in released_guests():
-        assert b"unknown key" in path.read_bytes()
-        assert (b"class_weight" in path.read_bytes()) == ("9d3722d72800" in path.name)

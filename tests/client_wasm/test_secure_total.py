@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from importlib.resources import files
-
 import numpy as np
 import pytest
 import safetensors.numpy
-import wasmtime
 from roost.protocol.round.formats.secure_aggregation_total import read_total, total_to_deltas
 from roost.protocol.round.formats.tensorfile import read_layout
 from roost.protocol.round.majority_baseline import BASELINE, with_baseline
@@ -15,7 +12,6 @@ from roost.train.updates.secure_aggregation import SecureAggregationInput
 
 from tests.protocol.round.secure_mean import encode, mean_changes, secure_sum
 
-from . import runner
 from .runner import IDS, Job, json_model, mount, random_layers, run, safetensors_model
 
 X = np.random.default_rng(0).standard_normal((40, 3)).astype("f4")
@@ -87,19 +83,6 @@ def test_the_guest_and_a_script_add_up_to_the_plain_update(devices, lr, tmp_path
     for name, change in mean_changes(total, before).items():
         expected = after[name].astype("f8") - before[name]
         assert np.abs(change - expected).max() <= 1e-5 * np.abs(expected).max()
-
-
-def test_extended_input_has_the_released_guests_input_as_a_prefix(monkeypatch):
-    """This lets both guest versions contribute to the same sum (UPDATE-019)."""
-    model = safetensors_model(random_layers((3, 4, 2), 1))
-    job = Job(model, mount(X, Y), HOW, env={**SUM, "SUM_DEVICES": "3"})
-    extended, engine = run(job).files["total"], wasmtime.Engine()
-    released = files("roost.client_wasm") / "released" / "fl-client-701c8990fe10.wasm"
-    module = wasmtime.Module(engine, released.read_bytes())
-    monkeypatch.setattr(runner, "_compiled", lambda: (engine, module))
-    compact = run(job).files["total"]
-    assert extended.startswith(compact)
-    assert len(extended) >= 4 * len(compact)
 
 
 @pytest.mark.parametrize("classes", [2, 3, 16, 32])

@@ -5,13 +5,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.client_wasm import released_guests
 from roost.sums.fixed_point import decode_total, encode_text_numbers
 from roost.tables import Schema, describe_schema_mismatch, merge_schemas
 from roost.tables.schemas.column_statistics import apply_summed_statistics, schema_for_devices
 from roost.tables.schemas.schema import SchemaSource
 
-from . import runner
 from .runner import IDS, Job, random_layers, run
 from .test_tables import imported, model_for, schema_for
 
@@ -164,19 +162,3 @@ def test_rows_of_a_rare_class_are_skipped_and_no_class_is_named(tmp_path, extra,
     assert "secret" not in reply.decode() + done.stderr + summed.stderr
     if fits:
         assert done.files["update"] == run(Job(model, base)).files["update"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "guest",
-    [path for path in released_guests() if b"private-check" not in path.read_bytes()],
-    ids=lambda path: path.stem,
-)
-def test_older_guests_reject_private_queries(tmp_path, monkeypatch, guest):
-    """TABLE-015."""
-    monkeypatch.setattr(runner, "guest_path", lambda: guest)
-    monkeypatch.setattr(runner, "_compiled", runner.functools.cache(runner._compiled.__wrapped__))
-    files = imported(tmp_path, patients())
-    for query in (*PRIVATE, "moments", "check", "private-check"):
-        done = run(Job(None, files, argv=[query]))
-        assert (done.code, done.files) == (2, {})

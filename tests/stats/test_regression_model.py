@@ -8,17 +8,13 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
-import wasmtime
 from roost.client.errors import UsageError
-from roost.client_wasm import guest_path
 from roost.modeling.inference import predict, predict_one, predict_record, predict_rows
 from roost.modeling.onnx_export import export_onnx
-from roost.protocol.round.formats.model import encode_model
 from roost.tables import ReadOptions, TableError
 from roost.tables.dictionary.table_schema import parse_table_schema
 from sklearn.metrics import log_loss, roc_auc_score
 
-from tests.client_wasm import runner
 from tests.client_wasm.test_serving import serve
 from tests.stats.fleet import DATA, LocalFleet, clinics
 
@@ -137,22 +133,6 @@ def test_a_cox_model_predicts_hazard_ratios_without_the_outcome(fleet, table, tm
     assert "not a probability" in " ".join(result.notes)
     with pytest.raises(UsageError, match="several fits"):
         fleet.cox(DATA, "Surv(days, died) ~ age", by="sex", publish="risk")
-
-
-def test_the_guest_of_0_5_refuses_to_serve_a_cox_or_poisson_model(fleet, monkeypatch):
-    """STAT-086: that guest would otherwise report the linear predictor."""
-    engine, _ = runner._compiled()
-    path = guest_path().with_name("released") / "fl-client-9d3722d72800.wasm"
-    released = wasmtime.Module.from_file(engine, str(path))
-    monkeypatch.setattr(runner, "_compiled", lambda: (engine, released))
-    assert "predicted visits" in serve(publish(fleet, "visits ~ age", "gaussian"), [ROW])[0]
-    poisson = publish(fleet, "visits ~ age", "poisson")
-    fleet.cox(DATA, "Surv(days, died) ~ age", publish="risk")
-    for model in (poisson, fleet.model):
-        job = runner.Job(encode_model(model), argv=["serve"], stdin=b'{"age": 50}')
-        outcome = runner.run(job)
-        assert (outcome.code, outcome.stdout) == (2, b"")
-        assert "written by a newer Roost" in outcome.stderr
 
 
 def test_a_penalized_model_predicts_with_the_printed_coefficients(fleet):

@@ -53,6 +53,15 @@ def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str
     return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))
 
 
+def read_training_guest(release: str) -> bytes:
+    """Return a release's training guest from the repository's history."""
+    command = ["git", "show", f"{release}:client-wasm/src/roost/client_wasm/fl-client.wasm"]
+    shown = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    if shown.returncode:
+        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {release}")
+    return shown.stdout
+
+
 def _replace_missing_system_calls(folder: Path) -> None:
     """Let a proplet before 0.3.0 call libc for the `os` functions that conda's Python lacks."""
     if hasattr(os, "memfd_create") or sys.platform != "linux":

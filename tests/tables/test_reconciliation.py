@@ -105,7 +105,7 @@ def test_a_column_that_one_device_cannot_provide_is_empty_there(usual, odd, warn
 
 
 @pytest.mark.parametrize("odd", [plain("x"), plain("x z", z=YES_NO)])
-def test_a_column_that_an_earlier_guest_could_not_read_is_left_out_everywhere(odd):
+def test_a_column_that_a_phone_could_not_read_is_left_out_everywhere(odd):
     tables = {"a": odd, "b": plain("x z", z=words("N", "U")), "c": plain("x z", z=words("Y"))}
     reconciled = reconcile_summaries(tables, {"a"})
     assert ([c.name for c in build_schema(reconciled).inputs], reconciled.left_out) == (["x"], {})
@@ -115,11 +115,11 @@ def test_a_column_that_an_earlier_guest_could_not_read_is_left_out_everywhere(od
 
 
 @pytest.mark.parametrize("loud", [plain("X Y"), plain("X Y", k={"name": "K"})])
-def test_a_model_takes_the_headings_of_the_devices_with_an_earlier_guest(loud):
+def test_a_model_takes_the_headings_of_the_phones(loud):
     tables = {"a": plain("x y"), "b": plain("x y"), "c": loud}
     assert [c.name for c in build_schema(reconcile_summaries(tables, {"c"})).inputs] == ["X", "Y"]
     [(device, reason)] = reconcile_summaries(tables, tables).left_out.items()
-    assert (device, "--renew" in reason) == ("c", True)
+    assert (device, "make the files alike" in reason) == ("c", True)
 
 
 @pytest.mark.parametrize(

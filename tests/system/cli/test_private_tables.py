@@ -8,7 +8,6 @@ import httpx
 import numpy as np
 import pytest
 from roost.client import connect
-from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.tables import PublicColumn, ReadOptions, import_table
 from safetensors.numpy import save_file
 
@@ -38,11 +37,6 @@ def give(fleet, mount, *tables):
 
 def table(*extra, rows=40):
     return "\n".join([HEADER, *ordinary_rows(np.random.default_rng(rows), rows), *extra, ""])
-
-
-def released_guest(prefix):
-    [image] = [image for image in earlier_guest_images() if f"/{prefix}" in image]
-    return f"sha256:{image.rpartition('/')[2]}"
 
 
 def train(fleet, roost, mount, *options):
@@ -176,30 +170,6 @@ def test_evaluation_device_does_not_reveal_statistics_or_rare_classes(fleet, roo
     assert not [m.topic for m in traffic if b"secret" in m.payload or b"kuru" in m.payload]
     [reply] = [m.payload for m in traffic if re.fullmatch("fl/tables/.*/proplet-3", m.topic)]
     assert b'"sum"' not in reply
-
-
-def test_device_pinned_to_the_previous_guest_joins_private_requests(fleet, roost):
-    give(fleet, "previous", *[table()] * 3)
-    rule = ["--dataset", "previous", "--image", released_guest("194a8a96c5a1")]
-    topics = ["--topic", "fl/#", "--topic", "outputs/#"]
-    assert roost("data", "allow", "--on", "proplet-1", *rule, *topics, *fleet.at).code == 0
-    answer = train(fleet, roost, "previous", *SUM)
-    assert answer.code == 0, answer.err
-    assert "from 3 updates" in answer.out
-
-
-def test_device_pinned_to_an_early_guest_gets_no_private_query(fleet, roost):
-    give(fleet, "pinned", table("120,80,kuru,ill"))
-    image = released_guest("701c8990fe10")
-    where = ["--on", "proplet-1", "--dataset", "pinned", "--image", image]
-    assert roost("data", "allow", *where, "--topic", "fl/#", *fleet.at).code == 0
-    with recording(fleet) as traffic:
-        answer = train(fleet, roost, "pinned", "--epsilon", 3, "--on", "proplet-1")
-    assert "roost model init --table" in answer.err.splitlines()[-1]
-    assert not [m.topic for m in traffic if m.topic.startswith("fl/tables/")]
-    answer = roost("model", "init", "--dataset", "pinned", "--model", "pinned", *fleet.at)
-    assert answer.code == 0, answer.err
-    assert "proplet-1 sent rare categories too" in answer.err
 
 
 @pytest.mark.parametrize("rule", [("--sum-of", 3), ("--epsilon", 3)], ids=["summed", "budgeted"])

@@ -20,8 +20,6 @@ __all__ = [
     "GuestDamagedError",
     "guest_digest",
     "guest_path",
-    "released_guests",
-    "released_stats_guests",
     "stats_guest_digest",
     "stats_guest_path",
 ]
@@ -45,17 +43,6 @@ def guest_path() -> Path:
     return Path(__file__).with_name("fl-client.wasm")
 
 
-# Stored: 0.5.0
-def released_guests() -> tuple[Path, ...]:
-    """Return the guests of earlier releases, newest first. Requests and policies may pin them."""
-    prefixes = (
-        "9d3722d72800", "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10",
-        "db9afb645da0", "980de94c756b",
-    )  # fmt: skip
-    folder = Path(__file__).with_name("released")
-    return tuple(folder / f"fl-client-{prefix}.wasm" for prefix in prefixes)
-
-
 def guest_digest() -> str:
     """Verify the guest and return its SHA-256 digest as 64 hexadecimal digits.
 
@@ -77,17 +64,6 @@ def stats_guest_digest() -> str:
         GuestDamagedError: If the file does not match the recorded digest.
     """
     return _verified_digest(stats_guest_path())
-
-
-# Stored: 0.5.0
-def released_stats_guests() -> dict[str, Path]:
-    """Return the earlier statistics guests, newest first, by the digest that owners allowed."""
-    folder = Path(__file__).with_name("released") / "stats"
-    paths = (
-        folder / f"stats-{prefix}.wasm"
-        for prefix in ("8e671699638a", "051d2d0a3ecf", "cf7e02c27d74")
-    )
-    return {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in paths}
 
 
 def _verified_digest(path: Path) -> str:

@@ -11,13 +11,9 @@ from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM, generate_id
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
 from roost.client.requests.defaults import SITE_IMAGE
-from roost.client.requests.guest_compatibility import (
-    GuestFeature,
-    explain_guest_not_allowed,
-    table_query_images,
-)
 from roost.client.state.table_queries import TABLE_QUERY_PREFIX
-from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM, select_surveying_images
+from roost.client_wasm.images import training_images
+from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM
 from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
@@ -74,7 +70,7 @@ class TableQuery(StrEnum):
 
     @property
     def is_survey(self) -> bool:
-        """Whether the query needs a training guest of 0.5.0 or later (TABLE-080)."""
+        """Whether the query asks for the names of classes or categories."""
         return self in (TableQuery.CLASSES, TableQuery.CATEGORIES, TableQuery.SURVEY)
 
 
@@ -159,14 +155,6 @@ def query_devices(
         wire.publish(LAUNCH.template, request)
     _collect(wire, replies, topics, tasks, sites, timeout_s)
     wire.unsubscribe(*subscriptions)
-    for card in cards:
-        if (
-            query.is_private
-            and card.proplet_id in replies.refused
-            and _forbids_queries(card, mount)
-        ):
-            explanation = explain_guest_not_allowed(card, mount, GuestFeature.PRIVATE_QUERIES)
-            replies.problems[card.proplet_id] = explanation or _REFUSED
     return replies
 
 
@@ -207,21 +195,13 @@ def _with_merge_time(timeout_s: float) -> float:
 
 def _images(query: TableQuery) -> str:
     """Return the guest images that may answer a table query."""
-    feature = GuestFeature.TABLES if query is TableQuery.DESCRIBE else GuestFeature.PRIVATE_QUERIES
-    guests = table_query_images(feature)
-    if query.is_survey:
-        return " ".join(select_surveying_images(guests))
+    guests = " ".join(training_images())
     return guests if query.is_private else f"{SITE_IMAGE} {guests}"
 
 
 def _forbids(card: Presence, mount: str, query: TableQuery) -> bool:
     """Return whether a device is known to allow none of the guests that answer a query."""
     return all(card.may_read(mount, image) is False for image in _images(query).split(" "))
-
-
-def _forbids_queries(card: Presence, mount: str) -> bool:
-    """Return whether a device allows no guest that knows other queries than `describe`."""
-    return _forbids(card, mount, TableQuery.PRIVATE_CHECK)
 
 
 def _environment(mount: str, timeout_s: float) -> dict[str, str]:
@@ -261,7 +241,7 @@ def find_incompatible_devices(
     forbidding = {
         card.proplet_id
         for card in list_retained(wire, PRESENCE, Presence)
-        if _forbids_queries(card, mount) and SITE_PROGRAM not in card.programs
+        if _forbids(card, mount, TableQuery.PRIVATE_CHECK) and SITE_PROGRAM not in card.programs
     }
     asked = [name for name in devices if name not in forbidding]
     replies = query_devices(
@@ -316,7 +296,7 @@ def sum_column_statistics(
         WaitTimeoutError: If no sum server answers.
     """
     task = {
-        "image": table_query_images(GuestFeature.PRIVATE_QUERIES),
+        "image": " ".join(training_images()),
         "args": ("moments",),
         "env": _environment(mount, timeout_s),
         "inputs": (TaskInput(name=SCHEMA_INPUT, text=schema),),

@@ -8,10 +8,9 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
-from roost.client.mqtt.connection import image_reference, list_retained
+from roost.client.mqtt.connection import list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.built_in_guests import needs_secure_sum
-from roost.client.requests.defaults import default_image
 from roost.client.requests.draft import QueryContext
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
@@ -25,7 +24,6 @@ from roost.client.tabular.device_queries import (
 from roost.client.tabular.left_out import report_left_out
 from roost.client.tabular.summed_summaries import find_uncommon_inputs, sum_table_summaries
 from roost.client.tabular.table_disagreements import describe_disagreements, describe_mixed_input
-from roost.client_wasm import stats_guest_digest
 from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
@@ -106,20 +104,14 @@ class SchemaBuilder:
         cards = list_retained(self.survey.wire, PRESENCE, Presence)
         return any(needs_secure_sum(c, self.mount) for c in cards if c.proplet_id in devices)
 
-    # Stored: 0.5.0
     def _find_outdated(self, devices: Collection[str]) -> set[str]:
         """Return the devices that may run a guest that cannot reconcile its table with a model."""
-        images = [default_image()]
-        if find_model_type(self.architecture).is_fitted:
-            images.append(image_reference(stats_guest_digest()))
         return {
             card.proplet_id
             for card in list_retained(self.survey.wire, PRESENCE, Presence)
             if card.proplet_id in devices
             # A Swift app has its own guest, and a child site's owners have their own terms.
-            if card.labels.get("kind") == "phone"
-            or SITE_PROGRAM in card.programs
-            or any(card.may_read(self.mount, image) is False for image in images)
+            if card.labels.get("kind") == "phone" or SITE_PROGRAM in card.programs
         }
 
     def _build_from_sum(self, devices: Sequence[str], test_on: str | None) -> Schema:
@@ -219,12 +211,6 @@ class SchemaBuilder:
             raise RoostError(str(problem)) from problem
         self._report_left_out(replies, reconciled.left_out)
         fitting = [name for name in participants if name in reconciled.tables]
-        if unfiltered := [name for name in fitting if _is_from_released_guest(tables[name])]:
-            tell(
-                f"{', '.join(unfiltered)} sent rare categories too, because the owner allows only "
-                "an earlier training guest: `roost data allow --renew` on the device allows the "
-                "current one"
-            )
         for notice in describe_disagreements(reconciled, self.mount):
             NoticeReporter.of(tell).report(notice)
         schema = self._without_rare(build_schema(reconciled), [*reconciled.tables.values()])
@@ -344,10 +330,6 @@ class SchemaBuilder:
             NoticeReporter.of(self.survey.tell).warn(warning)
         inputs = (replace(c, kind="yes/no") if c.name in confirmed else c for c in schema.inputs)
         return replace(schema, inputs=tuple(inputs))
-
-
-def _is_from_released_guest(table: Mapping[str, Any]) -> bool:
-    return any(column["kind"] == "words" and "count" in column for column in table["inputs"])
 
 
 def _count_devices_with_values(name: str, tables: _Tables) -> int:

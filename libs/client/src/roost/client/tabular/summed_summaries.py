@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.guest_compatibility import statistics_images
 from roost.client.tabular.device_queries import sum_output
+from roost.client_wasm.images import statistics_images
 from roost.client_wasm.stats_vectors import HEADER, decode_texts
 from roost.protocol.task.request import Limits, TaskInput
 from roost.tables.parsing.categories import normalized_spelling_key
@@ -27,7 +27,7 @@ def sum_table_summaries(
     for cells in _CELLS:
         query = json.dumps({"v": 1, "data": mount, "op": "summary", "cells": cells})
         task = {
-            "image": statistics_images(),
+            "image": " ".join(statistics_images()),
             "inputs": (TaskInput(name="query", text=query),),
             "mounts": (mount,),
             "limits": Limits(auto=True),

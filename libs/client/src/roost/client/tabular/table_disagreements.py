@@ -68,10 +68,8 @@ def describe_disagreements(
     if dropped := [f"{name!r} ({show(own)})" for name, own in reconciled.dropped.items()]:
         yield Notice.warning(
             "the model does not use these columns, because they differ between devices, and a "
-            f"phone, a child site or an earlier guest cannot adapt: {abbreviate_names(dropped)}. "
-            "To use them, import them alike everywhere, or upgrade Roost there and run "
-            f"`roost data allow --dataset {dataset} --renew` (for trees, `--trees`); then train "
-            "with a new --model",
+            f"phone or a child site cannot adapt: {abbreviate_names(dropped)}. To use them, "
+            "import them alike everywhere; then train with a new --model",
             code=NoticeCode.EMPTY_COLUMN,
         )
     for gap in reconciled.gaps:

@@ -88,7 +88,7 @@ class Reconciliation:
         not_binary: For a yes/no input, the devices that have numbers other than 0 and 1.
         gaps: The model's inputs that are empty on some devices.
         unused: The devices with each column that too few devices have.
-        dropped: The devices with an earlier guest that could not read each other unused column.
+        dropped: The phones and child sites that could not read each other unused column.
     """
 
     tables: dict[str, Summary] = field(default_factory=dict)
@@ -139,8 +139,7 @@ def reconcile_tables(tables: Mapping[str, Summary], outdated: Collection[str]) -
     retry = reconcile_tables({d: tables[d] for d in fitting if d not in misfits}, outdated)
     reason = (
         "has other headings or types than the others, and its training guest cannot adapt to them: "
-        "upgrade Roost there and run `roost data allow --renew` (for trees, `--trees`), or make "
-        "the files alike and import them again"
+        "make the files alike and import them again"
     )
     retry.left_out |= result.left_out | dict.fromkeys(misfits, reason)
     return retry
@@ -372,7 +371,7 @@ def _reconcile_inputs(
 ) -> bool:
     """Fill in the result's tables and findings, and return whether any input is used.
 
-    `outdated` has the summaries of the devices with an earlier guest, as they were sent.
+    `outdated` has the summaries of the phones and child sites, as they were sent.
     """
     columns = {device: _columns_by_name(table) for device, table in tables.items()}
     holders: dict[str, dict[str, Summary]] = {}

@@ -10,6 +10,7 @@ from typing import Final
 from roost import client_wasm
 from roost.chassis.alerts.channels import SUBJECT_KIND
 from roost.chassis.alerts.settings import AlertSettings
+from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import UsageError
 from roost.proplet.adapters.activity import Activity, DataUse, read_activity
 from roost.proplet.adapters.startup_delay import REJECTION_FILE
@@ -137,13 +138,15 @@ def _last_uses(
 def _name_programs(versions: list[Version]) -> dict[str, str]:
     """Return the names of the built-in guests and of the projects, by their identity."""
     return {
-        client_wasm.guest_digest(): "built-in training",
-        **dict.fromkeys(
-            (client_wasm.stats_guest_digest(), *client_wasm.released_stats_guests()),
-            "built-in statistics or trees",
-        ),
+        **dict.fromkeys(_list_guests(client_wasm.TRAINING), "built-in training"),
+        **dict.fromkeys(_list_guests(client_wasm.STATISTICS), "built-in statistics or trees"),
         **{version.digest: f"project {version}" for version in versions},
     }
+
+
+def _list_guests(name: str) -> tuple[str, ...]:
+    purpose = load_purposes()[name]
+    return purpose.guest, *purpose.released
 
 
 def _with_name(use: DataUse, names: Mapping[str, str]) -> DataUse:

@@ -10,15 +10,6 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 CATEGORIES_HYPERPARAM: Final = "roost.categories"
 """The names of the inputs whose common categories a survey reports (TABLE-078)."""
 
-# Stored: 0.4.0
-GUESTS_WITHOUT_SURVEY: Final = (
-    "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10", "db9afb645da0", "980de94c756b",
-)  # fmt: skip
-"""The first digits of the digests of the released training guests that have no survey."""
-# Stored: 0.5.0
-GUEST_OF_0_5: Final = "9d3722d72800"
-"""The same for the next guest, which only lacks the reconciliation of tables (TABLE-091)."""
-
 
 def may_survey(fields: Fields, *, model_allows: bool = True, has_owner_terms: bool = False) -> bool:
     """Return whether training may begin with a survey, whose replies are not masked (TABLE-071).
