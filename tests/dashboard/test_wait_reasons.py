@@ -63,6 +63,7 @@ def of_round(who: str, status: str, **more: object) -> ReceivedMessage:
     [
         ([presence("p"), phone("not_charging")], "is waiting for its charger", None),
         ([presence("p"), ON_BATTERY], "is waiting for its charger", None),
+        ([presence("p"), phone("metered")], "is waiting for Wi-Fi", None),
         ([presence("p"), phone("heat")], "is paused because it is too warm", None),
         ([presence("p"), phone("low_battery")], "is paused because its battery is low", None),
         ([presence("p"), phone("low_power")], "is paused in Low Power Mode", None),

@@ -82,6 +82,8 @@ export interface RoostClient {
   train(): Promise<void>;
   /** Report the charger's state in a browser that cannot read it, such as Safari. Hiding the page resets it. */
   setCharging(isCharging: boolean): void;
+  /** Store whether tasks may start on mobile data or with Data Saver. By default they wait, if the browser reports either. */
+  allowMeteredNetwork(isAllowed: boolean): Promise<void>;
   pause(): void;
   /** Warnings about the samples, such as the number of texts that the last round truncated. They may quote a sample. */
   readonly sampleNotes: string[];

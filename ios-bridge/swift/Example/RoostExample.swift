@@ -122,7 +122,7 @@ struct HomeView: View {
         DisclosureGroup("What leaves this iPhone") {
             Text("Model updates: the new parameters, the number of examples and the training metrics")
             Text(
-                "Progress and error messages; dataset names; battery, charging and thermal state; local time; CPU and memory"
+                "Progress and error messages; dataset names; battery, charging, network and thermal state; local time; CPU and memory"
             )
             Text(
                 "The person who invited you can read all of this, except values masked for secure aggregation. Without HTTPS, so can anyone on this network."

@@ -38,7 +38,7 @@ def kind_of(case: dict[str, Any]) -> type[Message]:
 
 @pytest.mark.parametrize("case", named(POLICY))
 def test_readiness_policy_matches_the_vectors(case: dict[str, Any]) -> None:
-    """PHONE-002, PHONE-020, PHONE-022, PHONE-023, PHONE-024, PHONE-025, PHONE-027."""
+    """PHONE-002, PHONE-020, PHONE-022, PHONE-023, PHONE-024, PHONE-025, PHONE-027, PHONE-109."""
     senses, verdict = SensorState(), decide_readiness(SensorState(), 0, low=False)
     for step in case["steps"]:
         at = step["at_ms"] / 1000
@@ -91,7 +91,7 @@ def test_every_message_and_verdict_has_a_case() -> None:
     assert {step["readiness"] for step in steps} == set(Readiness)
     assert {step["why"] for step in steps} == {
         "heat", "low_power", "low_battery", "charging_at_night", "charging", "good_battery",
-        "not_charging",
+        "not_charging", "metered",
     }  # fmt: skip
 
 

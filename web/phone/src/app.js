@@ -57,6 +57,7 @@ export class App {
     byId("pause").addEventListener("click", () => client.pause());
     for (const type of ["click", "visibilitychange"]) document.addEventListener(type, () => client.state.isAwake && this.wake.acquire());
     byId("power").addEventListener("change", (event) => client.setCharging(/** @type {HTMLInputElement} */ (event.target).checked));
+    byId("metered").addEventListener("change", (event) => this.attempt(() => client.allowMeteredNetwork(/** @type {HTMLInputElement} */ (event.target).checked)));
     byId("invitation").addEventListener("submit", (event) => {
       event.preventDefault();
       this.attempt(() => client.enrollment.useLink(/** @type {HTMLInputElement} */ (byId("link")).value));
@@ -132,6 +133,7 @@ export class App {
       reading: sensors.read(new Date()),
       hasBattery: sensors.battery !== null,
       isPlugged: sensors.manualPower === true,
+      allowsMetered: sensors.allowsMetered,
       wake: this.wake.state,
       isSecure: isSecureContext,
       isInstalled: navigator.standalone === true || matchMedia("(display-mode: standalone)").matches,

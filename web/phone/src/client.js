@@ -19,6 +19,7 @@ import { detectIdentity } from "./phone/device_identity.js";
 import { Enrollment } from "./phone/enrollment.js";
 import { CHOICE_OF_KIND } from "./phone/invitation.js";
 import { LocalModel } from "./phone/local_model.js";
+import { downloadModel } from "./phone/model_download.js";
 import { ModelFeed } from "./phone/model_feed.js";
 import { loadKeys } from "./phone/secure_aggregation.js";
 import { Sensors } from "./phone/sensors.js";
@@ -36,6 +37,7 @@ import { LEFT_OFFLINE, WIPE_FAILED } from "./ui/messages.js";
 
 /** @typedef {"status" | "data" | "model"} Subject */
 
+const METERED_ENTRY = "allows metered";
 const NOT_ENROLLED = "This browser is not enrolled. Call join() first.";
 
 /** @implements {RoostClient} */
@@ -59,7 +61,8 @@ export class Client {
     this.feed = new ModelFeed({
       newest: () => new Bridge(this.requireCredentials()).feed(),
       missingBytes: (entry) => this.model.missingBytes(entry),
-      download: () => this.downloadModel(),
+      download: () => downloadModel(this),
+      isMetered: () => this.sensors.isMetered === true,
       ...timers,
       onChange: () => this.emit(),
     });
@@ -117,6 +120,7 @@ export class Client {
     this.history = await this.store.history();
     await this.datasets.load({ choice: kind && CHOICE_OF_KIND[kind], mount: dataset });
     await this.permissions.load();
+    this.sensors.allowsMetered = (await this.store.get(METERED_ENTRY)) === true;
     await this.model.load();
   }
 
@@ -218,6 +222,12 @@ export class Client {
     this.sensors.setManualPower(isCharging, new Date());
   }
 
+  /** @param {boolean} isAllowed */
+  allowMeteredNetwork(isAllowed) {
+    this.sensors.allowMetered(isAllowed);
+    return this.store.set(METERED_ENTRY, isAllowed);
+  }
+
   pause() {
     this.isTraining = false;
     this.session?.sleep();
@@ -239,17 +249,6 @@ export class Client {
 
   updateModel() {
     return this.feed.update();
-  }
-
-  async downloadModel() {
-    const credentials = this.requireCredentials();
-    const bridge = new Bridge(credentials);
-    const { topic, ...file } = await bridge.feed();
-    this.requireCredentials(); // store nothing after leaving
-    const bytes = await this.engine.worker.use([file], (worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
-    this.model.received = { sha256: file.sha256, bytes };
-    if (await this.model.missingBytes(file)) throw new Error("Cannot store the model. Free some space on this device, then try again.");
-    if (this.enrollment.credentials === credentials) await this.model.save({ uri: topic, sha256: file.sha256, guest: this.engine.trainer });
   }
 
   /** @param {string | Blob} input */

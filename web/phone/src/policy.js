@@ -78,6 +78,7 @@ export function evaluateReadiness(sensorState, atMs, wasLow) {
   if (HOT.has(currentValue(sensorState, "thermal", atMs))) return verdict("paused", "heat");
   if (currentValue(sensorState, "low_power", atMs)) return verdict("paused", "low_power");
   if (battery !== null && low) return verdict("paused", "low_battery");
+  if (currentValue(sensorState, "metered", atMs)) return verdict("standby", "metered");
   if (currentValue(sensorState, "on_power", atMs)) {
     return isNight(sensorState, atMs) ? verdict("preferred", "charging_at_night") : verdict("eligible", "charging");
   }

@@ -51,6 +51,7 @@ export type Reading = {
   on_power?: boolean;
   said_s?: number;
   low_power?: boolean;
+  metered?: boolean;
   thermal?: string;
   local_minute?: number;
 };

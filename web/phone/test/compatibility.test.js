@@ -10,6 +10,7 @@ import { readBuild } from "../tools/guest_builds.js";
 const ASSETS = new URL("../../../ios-bridge/src/roost/ios_bridge/page/assets/", import.meta.url);
 /** The reported features that cause no failure, with the reason. */
 const HARMLESS = {
+  "navigator.connection": "optional: sensors.js",
   "navigator.deviceMemory": "optional",
   "navigator.getBattery": "optional: sensors.js",
   "navigator.wakeLock": "optional: wake_lock.js",

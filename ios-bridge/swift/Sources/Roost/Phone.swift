@@ -20,6 +20,7 @@ public actor Phone {
     /// Whether `start()` was called, as opposed to only `work(idleSeconds:)`.
     private var isStarted = false
     private var isUnreachable = false
+    private var allowsMeteredNetwork = false
     private var connection: Connection?
     private var backgroundLoops: [Task<Void, Never>] = []
 
@@ -135,8 +136,15 @@ public actor Phone {
 
     /// Reads the sensors immediately, instead of at the next heartbeat.
     public func readSensors() async {
-        let reading = await sensors()
+        var reading = await sensors()
+        if allowsMeteredNetwork { reading.isMetered = false }
         handle(.sensorsRead(reading.sanitized))
+    }
+
+    /// Sets whether tasks may start on mobile data and in Low Data Mode (PHONE-109). The choice is not stored.
+    public func allowMeteredNetwork(_ isAllowed: Bool) async {
+        allowsMeteredNetwork = isAllowed
+        await readSensors()
     }
 
     /// Deletes the enrollment, keys, history and unsent results. The app's own data is not touched.

@@ -1,6 +1,7 @@
 import Foundation
 
 #if canImport(UIKit) && os(iOS)
+import Network
 import UIKit
 #endif
 
@@ -8,6 +9,7 @@ extension Reading {
     /// Reads this device's sensors. On platforms other than iOS, only the time of day is available.
     public static func current() async -> Reading {
         var reading = await power()
+        reading.isMetered = await isNetworkMetered()
         let time = Calendar.current.dateComponents([.hour, .minute], from: Date())
         reading.localMinute = (time.hour ?? 0) * 60 + (time.minute ?? 0)
         return reading
@@ -33,8 +35,22 @@ extension Reading {
         }
         return reading
     }
+
+    /// Waits for a monitor's first path, because its `currentPath` is empty until then. Returns `nil` while offline.
+    private static func isNetworkMetered() async -> Bool? {
+        let (answers, continuation) = AsyncStream.makeStream(of: Bool?.self)
+        let monitor = NWPathMonitor()
+        monitor.pathUpdateHandler = { path in
+            continuation.yield(path.status == .satisfied ? (path.isExpensive || path.isConstrained) : nil)
+        }
+        monitor.start(queue: .global(qos: .utility))
+        defer { monitor.cancel() }
+        for await answer in answers { return answer }
+        return nil
+    }
     #else
     private static func power() async -> Reading { Reading() }
+    private static func isNetworkMetered() async -> Bool? { nil }
     #endif
 }
 

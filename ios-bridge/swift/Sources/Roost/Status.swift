@@ -31,7 +31,7 @@ extension Phone {
         /// The bridge is not responding. The phone keeps retrying.
         case unreachable
         case waiting
-        /// Work is paused: `heat`, `low_power`, `low_battery`, `not_charging`, or another reason from the bridge.
+        /// Work is paused: `heat`, `low_power`, `low_battery`, `metered`, `not_charging`, or a reason from the bridge.
         case resting(reason: String)
         case fetching
         case working

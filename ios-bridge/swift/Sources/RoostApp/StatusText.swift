@@ -28,6 +28,7 @@ extension Phone.Status {
             return ("Waiting for a round", "No tasks right now. iOS may also run tasks while charging.")
         case .resting("not_charging"):
             return ("Waiting for power", "Training starts when your iPhone is charging or above 50%.")
+        case .resting("metered"): return ("Waiting for Wi-Fi", "Training starts on Wi-Fi without Low Data Mode.")
         case .resting("heat"): return ("On hold", "Training resumes when your iPhone cools down.")
         case .resting("low_power"): return ("On hold", "Training resumes when Low Power Mode is off.")
         case .resting("low_battery"): return ("On hold", "The battery is low. Training resumes at 25%.")

@@ -25,6 +25,16 @@ final class PhoneVectorTests: XCTestCase {
         }
     }
 
+    /// PHONE-109.
+    func testTheOwnerCanAllowAMeteredNetwork() async throws {
+        let phone = try Phone(directory: makeFolder(), app: "test", programs: []) { Reading(isMetered: true) }
+        for isAllowed in [false, true] {
+            await phone.allowMeteredNetwork(isAllowed)
+            let status = await phone.status
+            XCTAssertEqual(status.reading.isMetered, !isAllowed)
+        }
+    }
+
     func testMessagesThatAreTaken() throws {
         for example in try vectors("phone/messages.json").cases("taken") {
             let value = try XCTUnwrap(example["value"])

@@ -11,6 +11,7 @@ const MAX_AUTOMATIC_BYTES = 2e6;
  * @property {() => Promise<FeedEntry>} newest
  * @property {(entry: FeedEntry) => Promise<number | null>} missingBytes the size of the download; null if the version is in use
  * @property {() => Promise<void>} download downloads and loads the newest version
+ * @property {() => boolean} isMetered whether every download must wait for the user
  * @property {(perform: () => void, ms: number) => any} setTimer
  * @property {(timer: any) => void} clearTimer
  * @property {() => void} onChange
@@ -37,7 +38,7 @@ export class ModelFeed {
   async check(isStillIdle) {
     const bytes = await this.deps.missingBytes(await this.deps.newest());
     if (!isStillIdle()) return;
-    if (bytes !== null && bytes <= MAX_AUTOMATIC_BYTES) return this.update();
+    if (bytes !== null && bytes <= (this.deps.isMetered() ? 0 : MAX_AUTOMATIC_BYTES)) return this.update();
     this.updateBytes = bytes;
     this.deps.onChange();
   }

@@ -1,4 +1,4 @@
-// Battery and clock readings. Safari has no Battery API, so there the user sets the charging state with a switch.
+// Battery, network and clock readings. Safari has no Battery API, so there the user sets the charging state with a switch.
 
 /** @import { Reading } from "../types.js" */
 
@@ -18,9 +18,12 @@ export class Sensors {
     /** @type {boolean | null} */
     this.manualPower = null;
     this.manualPowerMs = 0;
+    /** @type {(EventTarget & { type?: string, saveData?: boolean }) | undefined} undefined if the browser hides its network, as Safari does */
+    this.network = undefined;
+    this.allowsMetered = false;
   }
 
-  /** Subscribe to the Battery API, if available. */
+  /** Subscribe to the Battery and Network Information APIs, if available. */
   async init() {
     try {
       this.battery = (await /** @type {any} */ (navigator).getBattery?.()) ?? null;
@@ -30,6 +33,20 @@ export class Sensors {
     for (const type of ["levelchange", "chargingchange"]) {
       this.battery?.addEventListener(type, this.onChange);
     }
+    this.network = /** @type {any} */ (navigator).connection;
+    this.network?.addEventListener("change", this.onChange);
+    this.onChange();
+  }
+
+  /** Whether the phone uses mobile data or saves data, without the owner's permission; undefined if unknown. */
+  get isMetered() {
+    const { network } = this;
+    return network && !this.allowsMetered && (network.type === "cellular" || network.saveData === true);
+  }
+
+  /** @param {boolean} isAllowed */
+  allowMetered(isAllowed) {
+    this.allowsMetered = isAllowed;
     this.onChange();
   }
 
@@ -46,13 +63,13 @@ export class Sensors {
 
   /** @param {Date} now @returns {Reading} */
   read(now) {
-    const local_minute = now.getHours() * 60 + now.getMinutes();
+    const reading = { local_minute: now.getHours() * 60 + now.getMinutes(), ...(this.network && { metered: this.isMetered }) };
     if (this.battery !== null) {
       const battery = Math.round(this.battery.level * 100);
-      return { battery, on_power: this.battery.charging, local_minute };
+      return { battery, on_power: this.battery.charging, ...reading };
     }
-    if (this.manualPower === null) return { local_minute };
+    if (this.manualPower === null) return reading;
     const said_s = Math.max(0, now.getTime() - this.manualPowerMs) / 1000; // the clock may have been set back
-    return { on_power: this.manualPower, said_s, local_minute };
+    return { on_power: this.manualPower, said_s, ...reading };
   }
 }

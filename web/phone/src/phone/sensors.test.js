@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { evaluateReadiness, mergeReading } from "../policy.js";
+import { ModelFeed } from "./model_feed.js";
 import { Sensors } from "./sensors.js";
 
 const at = (seconds) => new Date(2026, 0, 1, 23, 5, seconds);
@@ -27,4 +29,21 @@ test("the Battery API overrides manual input", async () => {
   await sensors.init();
   sensors.setManualPower(true, at(0));
   assert.deepEqual(sensors.read(at(9)), { battery: 80, on_power: false, local_minute: MINUTE });
+});
+
+test("mobile data and Data Saver mean standby until the owner allows them (PHONE-109)", async () => {
+  const connection = Object.assign(new EventTarget(), { type: "wifi", saveData: false });
+  Object.defineProperty(globalThis, "navigator", { value: { connection }, configurable: true });
+  const reasons = [];
+  const sensors = new Sensors(() => reasons.push(evaluateReadiness(mergeReading({}, { ...sensors.read(at(0)), battery: 80 }, 0), 0, false).why));
+  await sensors.init();
+  for (const change of [{ type: "cellular" }, { type: "wifi", saveData: true }]) Object.assign(connection, change).dispatchEvent(new Event("change"));
+  sensors.allowMetered(true);
+  assert.deepEqual(reasons, ["good_battery", "metered", "metered", "good_battery"]);
+});
+
+test("a new model waits for a tap on a metered network (PHONE-109)", async () => {
+  const feed = new ModelFeed({ newest: async () => ({}), missingBytes: async () => 1000, isMetered: () => true, download: assert.fail, onChange() {} });
+  await feed.check(() => true);
+  assert.equal(feed.updateBytes, 1000);
 });

@@ -216,6 +216,7 @@ function preparingText(title, { bytesLeft, link }) {
 function standbyStatus(state, device) {
   const why = holdReason(state);
   if (why !== null) return ["On hold", HOLD_TEXTS[why] ?? "Roost paused tasks on this device."];
+  if (state.verdict.why === "metered") return ["Waiting for Wi-Fi", `Tasks start when your ${device} is neither on mobile data nor saving data, or when you allow mobile data.`];
   return ["Waiting for power", `Tasks start when your ${device} is charging or reports more than 50% battery.`];
 }
 

@@ -10,7 +10,7 @@ import { homeText, storageText } from "./storage_text.js";
 
 /**
  * @typedef {AppStatus & {
- *   deviceName: string, problem: string, reading: Reading, hasBattery: boolean, isPlugged: boolean,
+ *   deviceName: string, problem: string, reading: Reading, hasBattery: boolean, isPlugged: boolean, allowsMetered?: boolean,
  *   wake: "on" | "off" | "absent", isSecure: boolean, isInstalled: boolean, isOldIos: boolean,
  *   persistence: "agreed" | "refused" | "absent", history: HistoryEntry[],
  * }} ViewState
@@ -104,6 +104,8 @@ export class View {
     byId("power-row").hidden = state.hasBattery;
     byId("shortcut").hidden = this.isAndroid;
     /** @type {HTMLInputElement} */ (byId("power")).checked = state.isPlugged;
+    byId("metered-row").hidden = !state.reading.metered && !state.allowsMetered;
+    /** @type {HTMLInputElement} */ (byId("metered")).checked = state.allowsMetered === true;
     setText(byId("power-text"), powerText(state.reading, state.verdict));
     const screen = byId("screen-text");
     screen.dataset.wake = state.wake;

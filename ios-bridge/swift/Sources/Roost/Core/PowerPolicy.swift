@@ -9,18 +9,21 @@ public struct Reading: Codable, Equatable, Sendable {
     public var thermalState: String?
     /// Minutes since midnight, local time.
     public var localMinute: Int?
+    /// Whether the network is expensive or constrained, such as mobile data or Low Data Mode.
+    public var isMetered: Bool?
     /// Seconds since the user entered `isOnPower` manually; `nil` if it was measured.
     var manualAgeSeconds: Double?
 
     public init(
         battery: Double? = nil, isOnPower: Bool? = nil, isLowPowerModeEnabled: Bool? = nil,
-        thermalState: String? = nil, localMinute: Int? = nil
+        thermalState: String? = nil, localMinute: Int? = nil, isMetered: Bool? = nil
     ) {
         self.battery = battery
         self.isOnPower = isOnPower
         self.isLowPowerModeEnabled = isLowPowerModeEnabled
         self.thermalState = thermalState
         self.localMinute = localMinute
+        self.isMetered = isMetered
     }
 
     /// The reading with out-of-range values removed, because the bridge would reject the whole state message.
@@ -38,6 +41,7 @@ public struct Reading: Codable, Equatable, Sendable {
         case isLowPowerModeEnabled = "low_power"
         case thermalState = "thermal"
         case localMinute = "local_minute"
+        case isMetered = "metered"
         case manualAgeSeconds = "said_s"
     }
 }
@@ -79,6 +83,7 @@ struct PowerPolicy: Sendable {
     private var isLowPowerModeEnabled = Sensor<Bool>()
     private var thermalState = Sensor<String>()
     private var localMinute = Sensor<Int>()
+    private var isMetered = Sensor<Bool>()
     private var isBatteryLow = false
 
     mutating func record(_ reading: Reading, at now: Double) {
@@ -87,6 +92,7 @@ struct PowerPolicy: Sendable {
         isLowPowerModeEnabled.record(reading.isLowPowerModeEnabled, at: now)
         thermalState.record(reading.thermalState, at: now)
         localMinute.record(reading.localMinute, at: now)
+        isMetered.record(reading.isMetered, at: now)
     }
 
     mutating func evaluate(at now: Double) -> Verdict {
@@ -95,6 +101,7 @@ struct PowerPolicy: Sendable {
         if ["serious", "critical"].contains(thermalState[now]) { return Verdict(readiness: .paused, reason: "heat") }
         if isLowPowerModeEnabled[now] == true { return Verdict(readiness: .paused, reason: "low_power") }
         if charge != nil && isBatteryLow { return Verdict(readiness: .paused, reason: "low_battery") }
+        if isMetered[now] == true { return Verdict(readiness: .standby, reason: "metered") }
         if isOnPower[now] == true {
             return isNight(at: now)
                 ? Verdict(readiness: .preferred, reason: "charging_at_night")

@@ -23,6 +23,7 @@ class BlockerCause(StrEnum):
     HEAT = "heat"
     BATTERY = "battery"
     LOW_POWER = "low_power"
+    METERED = "metered"
     ASLEEP = "asleep"
     OFFLINE = "offline"
     DRAINED = "drained"
@@ -59,6 +60,11 @@ _PAUSE_BLOCKERS: Final[Mapping[str, Blocker]] = {
         BlockerCause.CHARGER,
         "is waiting for its charger",
         "Connect its charger. In Safari, also turn on “On the charger” on its page.",
+    ),
+    Why.METERED: Blocker(
+        BlockerCause.METERED,
+        "is waiting for Wi-Fi",
+        "Connect it to Wi-Fi and turn off its data saving mode, or allow mobile data on it.",
     ),
     Why.HEAT: Blocker(
         BlockerCause.HEAT, "is paused because it is too warm", "It resumes when it has cooled down."
@@ -139,7 +145,7 @@ def _power_blocker(telemetry: Telemetry, phone: PhoneLine | None) -> Blocker | N
         )
     return (
         None
-        if phone.why == Why.NOT_CHARGING and telemetry.running
+        if phone.why in (Why.NOT_CHARGING, Why.METERED) and telemetry.running
         else _PAUSE_BLOCKERS.get(phone.why)
     )
 

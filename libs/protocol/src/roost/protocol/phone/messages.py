@@ -49,6 +49,10 @@ class Reading(MessagePart):
         "just measured",
     )
     low_power: bool | None = Field(default=None, description="whether Low Power Mode is on")
+    metered: bool | None = Field(
+        default=None,
+        description="whether it uses mobile data or saves data; false if its owner allows that",
+    )
     thermal: Word | None = Field(
         default=None,
         description="nominal, fair, serious or critical; other values count as unknown",

@@ -1,4 +1,4 @@
-"""Decides from battery, power and temperature whether a phone may work (rules PHONE-020 ff.).
+"""Decides from battery, power, heat and network whether a phone may work (rules PHONE-020 ff.).
 
 The bridge applies the policy to the last readings it received, and the phone applies it again to
 its current ones. Work continues only if both allow it. ``specs/vectors/phone/policy.json`` holds
@@ -43,6 +43,7 @@ class Why(StrEnum):
     HEAT = "heat"
     LOW_POWER = "low_power"
     LOW_BATTERY = "low_battery"
+    METERED = "metered"
     CHARGING_AT_NIGHT = "charging_at_night"
     CHARGING = "charging"
     GOOD_BATTERY = "good_battery"
@@ -53,6 +54,7 @@ READINESS_BY_REASON: Final[Mapping[Why, Readiness]] = {
     Why.HEAT: Readiness.PAUSED,
     Why.LOW_POWER: Readiness.PAUSED,
     Why.LOW_BATTERY: Readiness.PAUSED,
+    Why.METERED: Readiness.STANDBY,
     Why.CHARGING_AT_NIGHT: Readiness.PREFERRED,
     Why.CHARGING: Readiness.ELIGIBLE,
     Why.GOOD_BATTERY: Readiness.ELIGIBLE,
@@ -160,6 +162,7 @@ def decide_readiness(senses: SensorState, at: float, *, low: bool) -> ReadinessD
         Why.HEAT: senses.get("thermal", at) in HOT,
         Why.LOW_POWER: bool(senses.get("low_power", at)),
         Why.LOW_BATTERY: battery is not None and low,
+        Why.METERED: bool(senses.get("metered", at)),
         Why.CHARGING_AT_NIGHT: charging and senses.is_night(at),
         Why.CHARGING: charging,
         Why.GOOD_BATTERY: battery is not None and battery > GOOD_BATTERY,
