@@ -74,7 +74,11 @@ def sum_moments(
         RoostError: If the values are too large to add up.
     """
     query = {"op": "moments", "terms": list(terms), **keys}
-    total = study.sum(query, [MOMENTS_SECTION] * len(terms), grouped=grouped)
+    return require_no_overflow(study.sum(query, [MOMENTS_SECTION] * len(terms), grouped=grouped))
+
+
+def require_no_overflow(total: Total) -> Total:
+    """Return a total of moments, or raise `RoostError` if its values were too large to add up."""
     if total.has_overflow:
         raise RoostError(
             "a column has values that are too large to add up; analyse the columns separately to "

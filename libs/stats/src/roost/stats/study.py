@@ -321,7 +321,7 @@ class Study:
         layout = Layout(sections, len(names) or 1, self._selections, not self.is_noisy)
         copies = self._sum_selection(query, layout, model, grouped=bool(names))
         if query.get("complete"):
-            self._model_terms = list(query["terms"])
+            self._model_terms = presence_terms(query["terms"])
         for grid in query.get("grids", ()) if self.block_count == 1 else ():
             if len(grid["axes"]) == 1 and "levels" in grid["axes"][0]:
                 self._counted.add(grid["axes"][0]["column"])
@@ -656,6 +656,13 @@ class Study:
             "during the analysis, so its sums do not describe one cohort; run it again",
             devices=changed,
         )
+
+
+def presence_terms(terms: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """Return terms that are always 1, but are missing in the same rows as the given terms."""
+    factors = (factor for term in terms for factor in term.get("factors", [term]))
+    names = dict.fromkeys(f["column"] for f in factors if f.get("op") not in ("missing", "present"))
+    return [{"factors": [{"column": name, "op": "not in", "values": []}]} for name in names]
 
 
 def _header_sum(copies: Iterable[Copy], name: str) -> int:

@@ -291,19 +291,6 @@ def _code(factor: Factor, levels: Sequence[str], *, contrasts: bool, may_drop: b
     ]
 
 
-def reference_terms(terms: Sequence[Term]) -> list[Term]:
-    """Return an indicator for each reference category, which the design matrix omits."""
-    contrasts: dict[tuple[str, str], list[str]] = {}
-    for term in terms:
-        if term.reference and (factor := term.factors[0]).get("op") == "==":
-            contrasts.setdefault((term.reference, factor["column"]), []).append(factor["value"])
-    return [
-        Term(name, ({"column": column, "op": "not in", "values": values},))
-        for (name, column), values in contrasts.items()
-        if len(values) > 1  # A single contrast is the reference's complement.
-    ]
-
-
 def level_value(factor: Factor, level: str) -> str:
     """Return the guest's name for a category. It numbers the intervals of `cut`."""
     return str(factor.intervals.index(level)) if factor.intervals else level

@@ -11,7 +11,8 @@ from roost.client.errors import RoostError
 from roost.stats import inference
 from roost.stats.errors import AnalysisRefusedError, FitError
 from roost.stats.inference import Array
-from roost.stats.moments import Moments, block_moments, sum_moments
+from roost.stats.moments import Moments
+from roost.stats.regressions.cells import ModelCells
 from roost.stats.regressions.design import Scaling, Term
 from roost.stats.regressions.newton import MAX_STEPS, Evaluation, NewtonFit, list_terms
 from roost.stats.regressions.regularization import AUTO, UNREGULARIZED, Regularization
@@ -67,7 +68,8 @@ def start_groups(
         RoostError: If a term is undefined for some rows.
         FitError: If no group is large enough.
     """
-    total = sum_moments(study, [term.to_query() for term in terms], complete=True, **keys)
+    cells = ModelCells(study, terms)
+    total, moments = cells.sum_moments(**keys)
     if total.has_undefined:
         names = [
             t.name
@@ -78,22 +80,14 @@ def start_groups(
             f"cannot fit the model: {' or '.join(names) or 'a term'} is undefined for some rows; "
             "shift the column, as in log(x + 1), or exclude those rows with --where"
         )
-    groups, least = [], study.options.min_count
-    for block in total.blocks:
-        group = GroupFit(block, [m for m in block_moments(block) if m is not None])
-        rare = [
-            term.name
-            for term, moments in zip(terms, group.moments, strict=False)
-            if term.is_indicator and 0 < moments.minority < least
-        ]
-        if (group.rows or 0) <= (1 if regularization.may_drop_terms else size):
+    groups = []
+    rare_terms = {} if all(moments) else cells.find_rare_terms(**keys)
+    for block, own in zip(total.blocks, moments, strict=True):
+        group = GroupFit(block, own)
+        if rare := rare_terms.get(block.index):
+            group.error = cells.explain(rare)
+        elif (group.rows or 0) <= (1 if regularization.may_drop_terms else size):
             group.error = _too_few_rows(group, size)
-        elif rare:
-            problem = (
-                f"{', '.join(rare)} singles out fewer than {least} rows; remove the term, combine "
-                "rare categories, or lower --min-count"
-            )
-            group.error = FitError(problem, reason="too_few_rows", terms=rare)
         groups.append(group)
     _require_one_usable(groups)
     return groups

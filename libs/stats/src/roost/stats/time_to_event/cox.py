@@ -24,7 +24,6 @@ from roost.stats.regressions.design import (
     level_value,
     levels_in_use,
     parse_column,
-    reference_terms,
 )
 from roost.stats.regressions.factors import Factor
 from roost.stats.regressions.fitting import GroupFit
@@ -156,7 +155,6 @@ def _start_fits(
     others += [
         Term(f.label, ({"column": f.column, "op": "not in", "values": []},)) for f in formula.strata
     ]
-    others += reference_terms(terms) if split else ()  # The thresholds check only terms' cells.
     groups = fitting.start_groups(
         study, [*terms, *others, *variance.terms.values()], size, regularization, **split
     )
