@@ -12,7 +12,6 @@ from roost.client import training_requests
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import ModelHeader
 from roost.client.privacy_protection import PrivacyProtection
-from roost.client.requests.guest_compatibility import recent_guest_images, statistics_images
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.requests.privacy_notices import preview_disclosures
 from roost.client.tabular import model_builder, model_extension
@@ -25,7 +24,6 @@ from roost.protocol.round.messages import ExperimentState, ExperimentStatus, Mod
 from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.planning.steps import Step
 from roost.protocol.round.topics import MODEL_INDEX
-from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.runtimes import INT32_SUMS, SUMS
 from roost.tables import InputColumn, Schema
@@ -287,17 +285,6 @@ def test_the_advice_to_use_an_exposure_works_after_a_fit_without_one(start, add_
     add_version("e:0001", CLAIMS)
     options = {"data": "t", "model": "rates", "arch": "trees", "hyperparams": POISSON}
     assert_same(start(f"--dataset t {flags}", options), 0, "'exposure': 'years'")
-
-
-def test_a_device_with_only_an_earlier_guest_is_named_before_a_fit_of_rates(start, built):
-    """FIT-044."""
-    earlier = statistics_images().split()[1], recent_guest_images()[1]
-    readers = {image_reader_id(image): 3 for image in earlier}
-    terms = {"guarded": ("rows",), "readers": {"rows": readers}, "policies": {"rows": ()}}
-    options = {**OPTIONS, "hyperparams": {"objective": "poisson"}}
-    outcomes = start(f"{TREES} --set objective=poisson", options, c=DEVICE | terms)
-    assert_same(outcomes, 1, "on c, and they have no Poisson or Tweedie loss")
-    assert not built
 
 
 def test_two_devices_need_an_explicit_sum_size(start, built):

@@ -26,7 +26,7 @@ def default_device(name="a", dataset="train", **fields) -> Presence:
     """Return an online device whose only dataset has the default terms."""
     usual = {
         "status": PresenceStatus.ONLINE,
-        "runtimes": ("wasi-p1", "program", SUMS, INT32_SUMS, CONSENTS),
+        "runtimes": ("wasm", "program", SUMS, INT32_SUMS, CONSENTS),
         "mounts": (dataset,),
         "guarded": (dataset,),
         "default_terms": (dataset,),

@@ -117,7 +117,7 @@ def _setting_objections(
         if policy.numbers is not None:
             yield (
                 f"its owner requires sums of exactly {policy.numbers} values, but histograms vary "
-                "in size; the owner can remove `numbers` from mounts.toml"
+                f"in size; the owner can run `roost stats allow --dataset {dataset} --reset`"
             )
 
 
