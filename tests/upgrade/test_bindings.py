@@ -200,7 +200,7 @@ def test_extension_adds_and_removes_entries_of_an_edited_copy(loaded):
     request = task(binding)
     assert [output["file"] for output in request["outputs"]] == ["update", "log"]
     assert (request["env"]["HYPERPARAMS"], request["limits"]["wall_s"]) == ("[1]", 60)
-    assert len(binding.launches) == 1
+    assert [rule.topic for rule in binding.launches] == ["fl/rounds/start", "fl/consents/start"]
 
 
 @pytest.mark.parametrize(

@@ -62,7 +62,8 @@ def test_the_shipped_guests_are_those_of_this_release_and_the_previous_one():
     assert {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in files.values()} == files
     assert files.keys() == {digest for p in load_purposes() for digest in (p.guest, *p.peers)}
     assert PREVIOUS in training_images()
-    assert {*guest_path().with_name("released").rglob("*.wasm")} <= {*files.values()}
+    for path in guest_path().with_name("released").rglob("*.wasm"):
+        assert hashlib.sha256(path.read_bytes()).hexdigest() in files
 
 
 def test_every_released_training_guest_is_recognized():
