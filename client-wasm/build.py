@@ -16,11 +16,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from scripts.guest_build import ROOT, Guest, main
 
 HERE = ROOT / "client-wasm"
-GUEST = Guest(
-    HERE / "guest",
-    HERE / "src" / "roost" / "client_wasm" / "fl-client.wasm",
-    pages=(ROOT / "specs" / "guest.md",),
-)
+GUEST = Guest(HERE / "guest", HERE / "src" / "roost" / "client_wasm" / "fl-client.wasm")
 _SHARED = (
     "base/buffer", "base/common", "base/random", "base/sha256", "data/dataset", "data/holdout",
     "data/people", "formats/json", "formats/npy", "formats/safetensors", "formats/text",

@@ -101,8 +101,6 @@ class Guest:
     source: Path
     """The directory that holds the guest's C files."""
     module: Path
-    pages: tuple[Path, ...] = ()
-    """Documentation pages that quote the module's digest."""
     shared: tuple[Path, ...] = ()
     """C files of another guest that this one also compiles."""
     flags: tuple[str, ...] = WASM_FLAGS
@@ -169,10 +167,8 @@ class Guest:
         return self.record.read_text().split()[0]
 
     def replace(self) -> str:
-        """Rebuild the committed module, and update its digest in the record and in `pages`."""
+        """Rebuild the committed module, and update its digest in the record."""
         digest = self.build(self.module)
-        for page in self.pages:
-            page.write_text(page.read_text().replace(self.recorded_digest(), digest))
         self.record.write_text(
             f"{digest}  {self.module.name}\n{self.source_digest()}  its source\n"
         )

@@ -139,6 +139,7 @@ def others(state: Path, port: int, names: list[str]) -> Iterator[None]:
                 **os.environ,
                 "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
                 "ROOST_PROPLET_ID": name,
+                "ROOST_TRUST_SITE": "true",
                 "ROOST_STATE_DIR": str(home / "state"),
                 "ROOST_DATA_DIR": str(home / "data"),
                 "ROOST_IMAGES_DIR": str(state.with_name(_SHARED_CACHE)),

@@ -166,6 +166,7 @@ class Deployment:
             env = {
                 "ROOST_BROKER": f"mqtt://127.0.0.1:{self.port}",
                 "ROOST_PROPLET_ID": name,
+                "ROOST_TRUST_SITE": "true",
                 "ROOST_STATE_DIR": str(folder / "state"),
                 "ROOST_DATA_DIR": str(folder / "data"),
             }

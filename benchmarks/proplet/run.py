@@ -166,6 +166,7 @@ def proplet(folder: Path, url: str, idle_s: float = 0) -> Iterator[int]:
         **os.environ,
         "ROOST_BROKER": url,
         "ROOST_PROPLET_ID": "proplet-1",
+        "ROOST_TRUST_SITE": "true",
         "ROOST_STATE_DIR": str(folder / "state"),
         "ROOST_DATA_DIR": str(folder / "data"),
         "ROOST_FILE_IMAGES": str(folder),

@@ -121,6 +121,7 @@ def start_contenders(model: Model, onnx: bytes, stack: ExitStack) -> int:
     env = os.environ | {
         "ROOST_BROKER": f"mqtt://127.0.0.1:{central}",
         "ROOST_PROPLET_ID": "device",
+        "ROOST_TRUST_SITE": "true",
         "ROOST_STATE_DIR": str(folder / "state"),
         "ROOST_DATA_DIR": str(folder / "data"),
         "ROOST_FILE_IMAGES": str(guest_path().parent),

@@ -162,6 +162,7 @@ def throttled_proplet(url: str, state: Path, rate: float = BYTES_PER_SECOND) -> 
         **os.environ,
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
         "ROOST_PROPLET_ID": "far",
+        "ROOST_TRUST_SITE": "true",
         "ROOST_STATE_DIR": str(state / "far-state"),
         "ROOST_DATA_DIR": str(state / "far-data"),
     }

@@ -72,6 +72,7 @@ def start_contenders(port: int, folder: Path, stack: ExitStack) -> None:
     env = os.environ | {
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
         "ROOST_PROPLET_ID": "device",
+        "ROOST_TRUST_SITE": "true",
         "ROOST_STATE_DIR": str(folder / "state"),
         "ROOST_DATA_DIR": str(folder / "data"),
         "ROOST_LOG_LEVEL": "warning",

@@ -10,6 +10,7 @@ from roost.agent.task import HeldTask, Phase
 from roost.chassis.core import Connected, Started, TimerFired
 from roost.chassis.effects import Publish, SetTimer
 from roost.proplet.core.effects import Execute, StopGuest
+from roost.proplet.core.events import DataMountsReported
 from roost.proplet.core.handle import MAX_SERVICES, PropletCore
 from roost.proplet.core.service_restarts import MAX_BACKOFF_S, MAX_BROKER_BACKOFF_S
 from roost.protocol.task.outcome import AttemptOutcome
@@ -93,6 +94,18 @@ def test_service_restarts_with_exponential_backoff_reset_by_a_long_run(
     assert board.runs == ["s"] * 12
     assert board.end("s", replace(CRASH, usage=Usage(wall_s=61.0))) == 1.0
     assert board.end("s", AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "away")) == 2.0
+
+
+@pytest.mark.parametrize(
+    ("outcome", "pause_s"), [(AttemptOutcome(FailureReason.DATA_REFUSED, "no"), 0), (CRASH, 1)]
+)
+def test_changed_terms_end_the_backoff_of_a_refused_service_only(
+    board: ServiceHarness, outcome: AttemptOutcome, pause_s: float
+) -> None:
+    """GUEST-117."""
+    board.handle(GuestEnded(board.at, "s", 1, outcome))
+    board.handle(DataMountsReported(board.at, ("attic",)))
+    assert board.timers["retry/s"] == board.at + pause_s
 
 
 def test_a_service_without_its_local_broker_retries_soon(board: ServiceHarness) -> None:

@@ -4,9 +4,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from roost.client.errors import UsageError
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.site.device import allowed_programs, mount_rules
+from roost.site.device.local_proplets import get_local_proplet
 from roost.site.device_enrollment import DeviceFolder
+from roost.site.state_dir import StateDir
 
 from tests.support.platforms import SANDBOX_CONSENT
 
@@ -27,6 +30,23 @@ def device(tmp_path):
         EgressRecord("output", "t1", "program:x", "out/t1", 12)
     )
     return settings
+
+
+def test_a_proplet_under_systemd_does_not_trust_its_site_as_the_others_do(tmp_path, monkeypatch):
+    state = StateDir(tmp_path)
+    assert get_local_proplet(state, "proplet-1").trusts_by_setting
+    state.proplet("proplet-1").mkdir(parents=True)
+    (state.proplet("proplet-1") / "roost.env").touch()
+    assert not get_local_proplet(state, "proplet-1").trusts_by_setting
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
+    assert get_local_proplet(state, "proplet-1").trusts_by_setting
+
+
+def test_a_program_cannot_have_the_name_of_a_purpose(tmp_path):
+    """After a rollback, the terms for the purpose would admit the program (GUEST-110)."""
+    entry = allowed_programs.build_program_entry(["true"], tmp_path)
+    with pytest.raises(UsageError, match="reserved"):
+        allowed_programs.allow_program(tmp_path / "programs.toml", "roost-trees.1", entry)
 
 
 def test_concurrent_data_rules_are_all_stored(tmp_path):

@@ -311,11 +311,6 @@ def test_paths_and_modules_in_contributing_guide_exist() -> None:
     assert " -k " not in text
 
 
-def test_docs_reference_the_digest_of_the_shipped_guest() -> None:
-    digest = (ROOT / "client-wasm/src/roost/client_wasm/fl-client.wasm.sha256").read_text()[:64]
-    assert f"sha256:{digest}" in (ROOT / "specs/guest.md").read_text()
-
-
 def test_block_names_are_unique() -> None:
     """A block with a duplicate name would never run."""
     names = [block.step for page in PAGES for block in Page(page).blocks if block.step]

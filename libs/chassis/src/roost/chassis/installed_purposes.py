@@ -4,7 +4,7 @@ import tomllib
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import roost
 from roost.wire.purposes import Purpose, PurposeCatalog
@@ -31,5 +31,7 @@ def read_purposes(file: Path) -> Iterator[Purpose]:
     """Yield the purposes in a catalog file. A guest's digest is read from its `.sha256` file."""
     for name, table in tomllib.loads(file.read_text(encoding="utf-8")).items():
         recorded = file.with_name(f"{table['guest']}.sha256").read_text(encoding="ascii")
-        fields = {key: tuple(v) if isinstance(v, list) else v for key, v in table.items()}
+        fields: dict[str, Any] = {
+            key: tuple(v) if isinstance(v, list) else v for key, v in table.items()
+        }
         yield Purpose(**{**fields, "name": name, "guest": recorded.split()[0]})

@@ -127,8 +127,7 @@ class PropletCore:
                 # Forget the published presence so that it is republished below.
                 changes.link = replace(changes.link, presence=None)
             case DataMountsReported() | PrivacyBudgetsReported() | AllowedProgramsReported():
-                changes.link = changes.link.updated_with(event)
-                changes.emit(*retry_refused(changes.open_tasks().values(), event.at))
+                self._record_device_change(event, changes)
             case SharedStreamsChanged(tasks=tasks):
                 changes.link = replace(changes.link, sharing=tasks)
             case TimerFired():
@@ -205,6 +204,16 @@ class PropletCore:
         if step.held != before:
             changes.put_task(event.task_id, step.held)
         _emit(changes, effects)
+
+    @staticmethod
+    def _record_device_change(
+        event: DataMountsReported | PrivacyBudgetsReported | AllowedProgramsReported,
+        changes: Changes,
+    ) -> None:
+        changes.link = changes.link.updated_with(event)
+        # A refusal itself changes the reported consents, so only the terms may cause a retry.
+        if isinstance(event, DataMountsReported):
+            changes.emit(*retry_refused(changes.open_tasks().values(), event.at))
 
     def _publish_keys(self, changes: Changes) -> None:
         keys = changes.link.keys or self.keys

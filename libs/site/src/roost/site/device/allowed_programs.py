@@ -39,6 +39,7 @@ from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 from roost.site.supervision import Systemd, find_supervisor
 from roost.wire.message import summarize_validation_error
+from roost.wire.purposes import is_reserved_image
 
 WORK_FILE_NAME = "work.toml"
 """The file that allows the command of `roost work`. Every start rewrites it."""
@@ -239,8 +240,10 @@ def allow_program(file: Path, name: str, entry: ProgramEntry, *, is_private: boo
     unless it holds a secret.
 
     Raises:
-        UsageError: If the file is invalid or cannot be written.
+        UsageError: If the name is reserved, or the file is invalid or cannot be written.
     """
+    if is_reserved_image(PROGRAM_SCHEME + name):
+        raise UsageError(f"the name {name} is reserved for the terms of datasets; choose another")
     require_usable_folder(file)
 
     def change(document: Table) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.compose import is_in_compose_container
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
@@ -155,7 +156,10 @@ def _managed_proplet(state: StateDir, name: str) -> LocalProplet:
     programs = (state.programs_of(name), state.programs)
     folder = state.proplet(name)
     rules, data = state.mount_rules(name), folder / "data"
-    return LocalProplet(name, folder / "state", rules, programs, data, trusts_by_setting=True)
+    # Credentials of its own show that `roost up` does not start it, unless that has run here.
+    is_separate = os.path.exists(folder / "roost.env") and state.read_instance() is None  # noqa: PTH110 - never raises
+    trusts = is_in_compose_container() or not is_separate
+    return LocalProplet(name, folder / "state", rules, programs, data, trusts_by_setting=trusts)
 
 
 def proplet_from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
