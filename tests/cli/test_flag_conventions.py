@@ -131,7 +131,7 @@ OTHER_MEANINGS = {
     "--max-rows": {name for name, flag in VISIBLE if flag == "--per-device"} - {"stats allow"},
     "--name": {"kafka copy"},  # an MQTT client id
     "--node": {"broker cluster"},  # a broker node's address
-    "--off": {"broker cluster"},  # leave the cluster
+    "--off": {"broker cluster", "device trust"},  # leave the cluster; end the trust
     "--once": {"data dictionary publish"},  # columns that are recorded once
     "--publish": {"stats glm", "stats cox"},  # the name of a new model
     "--read": {"program allow"},  # a path

@@ -59,6 +59,7 @@ def device(tmp_path: Path, index: PackageIndex, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("ROOST_STATE_DIR", str(tmp_path / "device/state"))
     monkeypatch.setenv("ROOST_DATA_DIR", str(tmp_path / "device/data"))
     monkeypatch.setenv("ROOST_PROPLET_ID", "clinic")
+    monkeypatch.setenv("ROOST_TRUST_SITE", "false")
     monkeypatch.setattr("roost.cli.platform_guards.is_linux", lambda: True)
     monkeypatch.setattr(
         DeviceProjects, "await_version", lambda *args: created.installer.poll() or wait(*args)
