@@ -420,15 +420,15 @@ def test_terms_are_described_for_each_program(owner, clinic, roost):
     roost("stats", "allow", *scope, "cohort", "--requester", "ada")
     roost("data", "allow", *scope, "cohort", "--training", "--reports")
     roost("data", "allow", *scope, "later", "--epsilon", 3)
-    cohort, unguarded, later = re.split(r" (?:open|later) ", text_of(owner.get("datasets")))
+    cohort, default, later = re.split(r" (?:open|later) ", text_of(owner.get("datasets")))
     statistics, training = cohort.split("Built-in training")[:2]
     for rule in ("Only these users may ask: ada.", "secure sum of at least 3", "fewer than 5"):
         assert (rule in statistics, rule in training) == (True, False)
     assert "may send this device's own results" in training
     assert "may also send its printed text" in training
-    assert "any user may run built-in training" in cohort
+    assert "Any user may run built-in training" in cohort
     assert "earlier release" not in statistics
-    assert "any task can read it" in unguarded
+    assert re.search("It has the default terms.*consent to built-in training", default)
     assert re.search("Not on this device.*a budget of epsilon 3", later)
     assert "Epsilon 3 of 3 remains" in text_of(owner.get(""))
 
@@ -442,7 +442,7 @@ def test_terms_name_what_bypasses_them_and_what_binds_a_link(owner, clinic, roos
     page = text_of(owner.get("datasets"))
     assert "Because it has network access, it can send the data anywhere" in page
     assert "the terms of cohort apply" in page
-    assert not re.search("any task can read it|no sandbox", page)
+    assert "no sandbox" not in page
     monkeypatch.setattr(SANDBOX_PROBLEM, lambda: "bubblewrap is not installed")
     assert text_of(owner.get("datasets")).count("This device has no sandbox") == 2
 

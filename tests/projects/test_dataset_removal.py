@@ -178,7 +178,7 @@ def test_withheld_columns_stay_withheld_in_a_new_import(roost, device):
     assert (b"age" in stored, b"salary" in stored) == (True, False)
     assert roost(*REMOVE).code == 0
     actions = [entry["action"] for entry in roost("data", "history", "--json").json]
-    assert actions == ["began to remove", "removed", "added", "began to remove", "removed"]
+    assert actions == ["added", "began to remove", "removed"] * 2
 
 
 def test_history_shows_that_a_removed_dataset_is_back(roost, root):

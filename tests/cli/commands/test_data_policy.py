@@ -143,7 +143,7 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
     rows = roost("data", "policy", "--json", "--state", state.root).json
     assert rows == [
         {"proplet": "p1", "mount": "fruit", "images": "any", "topics": "any", "reports": True,
-         "guarded": False, "terms": "trusted"}
+         "guarded": False, "terms": "trusted", "readers": "any"}
     ]  # fmt: skip
     place.write_text(
         f"[[allow]]\nmount = 'loft'\nimages = []\ntopics = []\n"

@@ -165,7 +165,7 @@ def test_a_dictionary_cannot_name_partners_or_change_a_policy(load):
     load(*arguments, policy={"min_subset": 20, "requesters": ["alice"]})
     assert "Unchanged policy" in load(*arguments, policy={"min_subset": 1}).err
     [grant] = read_rules(RULES)
-    assert (grant.settings, grant.requesters) == ({"min_subset": 20}, ("alice",))
+    assert (grant.settings, grant.requesters) == ({"min_count": 5, "min_subset": 20}, ("alice",))
 
 
 def test_an_import_that_is_killed_when_its_folder_appears_has_stored_the_policy(load):

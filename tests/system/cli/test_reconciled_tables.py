@@ -8,13 +8,11 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.commands.datasets import data_allow_trees
 from roost.client import connect
 from roost.client.mqtt.broker_discovery import resolve_broker_url
-from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
-from roost.client_wasm import released_stats_guests
+from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.protocol.round.formats.model import encode_model
-from roost.protocol.task.presence import Presence, image_reader_id
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import import_table
 
@@ -22,7 +20,6 @@ from tests.client_wasm.runner import Job, run
 from tests.support.waiting import wait_until
 
 from .test_privacy_canaries import DEVICES, fleet
-from .test_private_tables import released_guest
 
 __all__ = ["fleet"]
 
@@ -60,12 +57,12 @@ def allow_trees(fleet, roost, dataset, device):
     def read_terms():
         with BrokerConnection.connect(resolve_broker_url(None, fleet.state.root)) as wire:
             [card] = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id == device]
-        return (card.readers or {}).get(dataset, {}).keys()
+        return (card.purposes or {}).get(dataset, {}).keys()
 
-    answer = roost("data", "allow", "--dataset", dataset, "--trees", "--on", device, *fleet.at)
+    terms = ("--dataset", dataset, "--trees", "--sum-of", 3)
+    answer = roost("data", "allow", *terms, "--on", device, *fleet.at)
     assert answer.code == 0, answer.err
-    digests = (data_allow_trees.stats_guest_digest(), data_allow_trees.guest_digest())
-    wait_until(lambda: read_terms() >= {image_reader_id(image_reference(d)) for d in digests})
+    wait_until(lambda: read_terms() >= {"trees", "training"})
 
 
 def train(fleet, roost, dataset, model, *options):
@@ -115,30 +112,6 @@ def test_all_sites_fit_trees_under_their_owners_terms(fleet, roost):
     for device in DEVICES:
         allow_trees(fleet, roost, "terms", device)
     assert [*train(fleet, roost, "terms", "terms", *TREES)[1]] == ["amount", "secured"]
-
-
-def test_an_owner_who_allowed_the_guests_of_0_5_0_still_fits_trees(fleet, roost, monkeypatch):
-    give(fleet, "older", [loans(150) + "500,branch A,U,no\n", loans(130), loans(130)])
-    with monkeypatch.context() as patch:
-        module = "roost.cli.commands.datasets.data_allow_trees"
-        patch.setattr(f"{module}.stats_guest_digest", lambda: next(iter(released_stats_guests())))
-        patch.setattr(f"{module}.guest_digest", lambda: released_guest("9d3722d72800")[7:])
-        allow_trees(fleet, roost, "older", DEVICES[1])
-    text, inputs = train(fleet, roost, "older", "older", *TREES)
-    assert [*inputs] == ["amount", "branch"]
-    assert "an earlier guest cannot adapt: 'secured'" in text
-    allow_trees(fleet, roost, "older", DEVICES[1])
-    assert "secured" in train(fleet, roost, "older", "renewed", *TREES)[1]
-
-
-def test_an_earlier_statistics_guest_does_not_score_yes_no_categories(fleet, roost, monkeypatch):
-    give(fleet, "scores", [loans(150) + "500,branch A,U,no\n", loans(130), loans(130)])
-    train(fleet, roost, "scores", "scores")
-    newest = next(iter(released_stats_guests()))
-    monkeypatch.setattr(data_allow_trees, "stats_guest_digest", lambda: newest)
-    allow_trees(fleet, roost, "scores", DEVICES[1])
-    answer = roost("stats", "roc", "--model", "scores", "--dataset", "scores", *fleet.at)
-    assert "reconciled yes/no columns needs this release's statistics guest" in answer.err
 
 
 def test_the_summary_repeats_warnings_whose_advice_works(fleet, roost, monkeypatch):

@@ -1,10 +1,8 @@
 """`roost stats` on the proplets of `roost up`: models, results per device and privacy budgets."""
 
 import pytest
-from roost.cli.commands.datasets import stats_allow
 from roost.client import connect
 from roost.client.mqtt.connection import list_retained
-from roost.client_wasm import released_stats_guests
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.site.state_dir import StateDir
@@ -81,24 +79,6 @@ def test_per_device_histogram_reports_each_device_count(run, fleet, tmp_path):
     )
     counts = {row["device"]: row["count"] for row in result["tables"]["bins"]}
     assert counts == dict(zip(DEVICES, (300, 220, 140), strict=True))
-
-
-def test_owners_of_different_releases_share_the_earlier_guest(run, fleet, tmp_path, monkeypatch):
-    """STAT-069. The first owner allows only the released guest."""
-
-    def run_as_owner(*args):
-        with monkeypatch.context() as patch:
-            if DEVICES[0] in args:
-                patch.setattr(
-                    stats_allow, "stats_guest_digest", lambda: [*released_stats_guests()][-1]
-                )
-                patch.setattr(stats_allow, "released_stats_guests", dict)
-            return run(*args)
-
-    prepare(run_as_owner, fleet, tmp_path, "earlier", "--min-subset", 5)
-    result = run("stats", "describe", "age", "--dataset", "earlier", "--quantiles", "")
-    assert result["tables"]["numeric"][0]["mean"] == pytest.approx(pool(clinics())["age"].mean())
-    assert "earlier statistics guest is allowed on proplet-1;" in result["notes"][-1]
 
 
 def test_noise_is_charged_to_the_budget(run, roost, fleet, tmp_path):

@@ -255,5 +255,5 @@ def format_image(image: str) -> str:
     if image == ANY_PROGRAM:
         return "the programs and projects that you allowed"
     if served := load_purposes().served_by(image):
-        return f"the {served[0].name} guest"
+        return f"built-in {served[0].name}"
     return image if image.startswith(PROGRAM_SCHEME) else f"sha256:{image}"

@@ -22,7 +22,8 @@ from roost.cli.options import CommandContext, with_local_options
 from roost.cli.output import DATASET_HEADINGS
 from roost.proplet.adapters.data.kept_services import read_kept_services
 from roost.proplet.adapters.data.mounts import find_mounts
-from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
+from roost.proplet.core.data_grants import ANY, DataAccessGrant, privacy_budgets_by_mount
+from roost.proplet.core.data_guard import reader_name
 from roost.proplet.core.effective_terms import DatasetTerms, TermsKind
 from roost.site.device import local_proplets, mount_rules
 from roost.site.device.local_proplets import LocalProplet
@@ -42,7 +43,7 @@ def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None
         devices = [(proplet or str(rules_file), find_proplet(call, proplet, rules_file))]
     datasets = [(name, terms) for name, device in devices for terms in _read_all_terms(device)]
     rows = [row for name, terms in datasets for row in _rows(name, terms)]
-    columns: tuple[str, ...] = ("proplet", "mount", "terms", "images", "topics", "reports")
+    columns: tuple[str, ...] = ("proplet", "mount", "terms", "readers", "topics", "reports")
     if any("sum_of" in row for row in rows):
         columns = (*columns, "sum_of")
     call.out.table(
@@ -87,18 +88,20 @@ def _describe(proplet: str, terms: DatasetTerms) -> Iterator[NoteLike]:
 
 
 def _rows(proplet: str, terms: DatasetTerms) -> Iterator[dict[str, object]]:
-    grants, kind = list_shown_grants(terms), terms.kind
+    grants, kind = terms.grants, terms.kind
     for grant in [grant for grant in grants if grant.images] or grants:
         row = {**_row(proplet, grant), "terms": kind.value}
         yield {**row, "topics": "any", "guarded": False} if kind is TermsKind.TRUSTED else row
 
 
 def _row(proplet: str, grant: DataAccessGrant) -> dict[str, object]:
+    images = map(reader_name, sorted(grant.images))
     topics = ", ".join(grant.topics) or "none"
     return {
         "proplet": proplet,
         "mount": grant.mount,
-        "images": ", ".join(list_readers(grant)) or "none",
+        "images": ", ".join("any" if name == ANY else name for name in images) or "none",
+        "readers": ", ".join(list_readers(grant)) or "none",
         "topics": topics if grant.sum_of is None else f"totals alone: {topics}",
         "reports": grant.reports,
         "guarded": True,

@@ -10,6 +10,7 @@ from roost.cli.device.decision_note import note_option
 from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.client.errors import UsageError
+from roost.site.device.local_proplets import LocalProplet
 
 if TYPE_CHECKING:
     from roost.site.device.dataset_removal import Removal
@@ -34,10 +35,7 @@ def remove(
     """
     from roost.site.device import dataset_removal  # noqa: PLC0415 - slow to import
 
-    device, *others = select_proplets(call, proplet, folder, None)
-    if others:
-        names = ", ".join(other.name for other in (device, *others))
-        raise UsageError(f"this machine has several proplets ({names}); choose one with --on")
+    device = select_one_proplet(call, proplet, folder)
     if not yes:
         plan = dataset_removal.plan_removal(device, dataset)
         call.out.note(_describe(f"Removing {dataset!r} from {device.name} deletes:", plan))
@@ -50,6 +48,15 @@ def remove(
         {"dataset": dataset, "proplet": device.name, "deleted": deleted, "kept": done.kept},
         _describe(f"removed {dataset!r} from {device.name}, and deleted:", done),
     )
+
+
+def select_one_proplet(call: CommandContext, name: str | None, folder: Path | None) -> LocalProplet:
+    """Return the only proplet that `--on` and `--dir` select, or raise `UsageError`."""
+    device, *others = select_proplets(call, name, folder, None)
+    if others:
+        names = ", ".join(other.name for other in (device, *others))
+        raise UsageError(f"this machine has several proplets ({names}); choose one with --on")
+    return device
 
 
 def _describe(title: str, removal: "Removal") -> str:

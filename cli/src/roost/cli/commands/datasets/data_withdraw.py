@@ -3,10 +3,10 @@
 from pathlib import Path
 
 import click
-from roost.cli.commands.datasets.policy_options import file_option, find_proplet, select_rules_file
+from roost.cli.commands.datasets.data_remove import select_one_proplet
 from roost.cli.device.decision_note import note_option
 from roost.cli.device.policy_descriptions import summarize_terms
-from roost.cli.device_options import on_option
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.site.device.mount_rules import read_terms
 
@@ -14,16 +14,16 @@ from roost.site.device.mount_rules import read_terms
 @click.command("withdraw")
 @click.argument("subjects", nargs=-1, required=True, metavar="PURPOSE|IMAGE...")
 @click.option("--dataset", "mount", required=True, metavar="NAME", help="Name of the dataset.")
-@on_option("proplet", help="Proplet that has the data.")
+@on_option("proplet", help="Proplet that has the dataset, if this machine has several.")
+@dir_option
 @note_option
-@file_option
 @with_local_options
 def withdraw(
     call: CommandContext,
     subjects: tuple[str, ...],
     mount: str,
     proplet: str | None,
-    file: Path | None,
+    folder: Path | None,
 ) -> None:
     """Withdraw your consent to a purpose or a program.
 
@@ -34,7 +34,7 @@ def withdraw(
     from roost.cli.device.dataset_terms import describe_withdrawal  # noqa: PLC0415 - slow to import
     from roost.site.device import consent_withdrawal  # noqa: PLC0415 - as above
 
-    device = find_proplet(call, proplet, select_rules_file(call, proplet, file))
+    device = select_one_proplet(call, proplet, folder)
     done = consent_withdrawal.withdraw(device, mount, subjects)
     terms = read_terms(device, mount)
     result = {"mount": mount, "withdrawn": done.readers, "terms": terms.kind.value}
