@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 import numpy as np
 import pytest
+from roost.client.mqtt.connection import BrokerConnection
 
+from tests.proplet.guests import ECHOES
+from tests.support.enrolled_devices import NO_TRUST
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.releases import LAST_RELEASE, TRAINING_GUESTS, export_release
@@ -111,8 +115,20 @@ def allow_guest_of(release: str, folder: Path) -> None:
     (folder / "mounts.toml").write_text(entry)
 
 
-def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_path):
-    """Each owner allowed the guest of another release (RELEASE-008)."""
+def await_echo(port: int, text: bytes) -> None:
+    """Repeat a message until the service returns it."""
+    with BrokerConnection.connect(f"mqtt://127.0.0.1:{port}") as wire:
+        wire.subscribe("outputs/old/echo")
+
+        def ask():
+            wire.publish("echo/ask", text)
+            return wire.next(1)
+
+        wait_until(ask, "the service answers", accept=lambda m: bool(m) and text in m.payload)
+
+
+def test_terms_and_a_service_outlast_an_update_and_its_rollback(releases, tmp_path):
+    """The owners allowed the guests of two releases, and do nothing (RELEASE-008, GUEST-119)."""
     port, today = free_port(), {**releases[TODAY], "ROOST_MDNS": "off"}
     at = ["--state", tmp_path / "state"]
     folders = {
@@ -122,21 +138,39 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
     for folder, release in zip(folders.values(), ("aaa6c3a", LAST_RELEASE), strict=True):
         data(folder)
         allow_guest_of(release, folder)
+    (folders["old"] / "feed").mkdir()
+    (guest := tmp_path / "echo.wasm").write_bytes(ECHOES)
     settings = {
+        **NO_TRUST,
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
         "ROOST_PROPLET_ID": "old",
         "ROOST_STATE_DIR": str(tmp_path / "old/state"),
         "ROOST_DATA_DIR": str(folders["old"]),
     }
-    with (
-        running(
-            today, tmp_path / "up.log", "roost.cli", "up", *at, "--proplets", 1, "--port", port
-        ),
-        running({**releases[LAST_RELEASE], **settings}, tmp_path / "old.log", "roost.proplet"),
-    ):
-        await_online(today, set(folders), *at)
-        made = roost(today, "model", "init", "--arch", "mlp", "--layers", "2,2", *at)
-        assert made.returncode == 0, made.stderr
-        told = roost(today, "experiment", "start", "--rounds", 2, *at)
-        assert told.returncode == 0, told.stdout + told.stderr
-        assert "completed, 2 of 2 rounds" in told.stdout + told.stderr
+
+    def device(release: str) -> AbstractContextManager[None]:
+        return running(releases[release] | settings, tmp_path / f"{release}.log", "roost.proplet")
+
+    def succeed(*args: object) -> None:
+        done = roost(today, *args, *at)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    image = f"blob:operator/{hashlib.sha256(ECHOES).hexdigest()}"
+    task = ["task", "run", image, "--on", "old", "--dataset", "feed"]
+    stream = ["--read", "echo/ask", "--publish", "outputs/old/echo"]
+    up = ["roost.cli", "up", *at, "--proplets", 1, "--port", port]
+    with running(today, tmp_path / "up.log", *up):
+        with device(LAST_RELEASE):
+            await_online(today, set(folders), *at)
+            succeed("model", "init", "--arch", "mlp", "--layers", "2,2")
+            succeed("round", "start", "--on", "proplet-1,old")
+            succeed("image", "push", guest)
+            succeed(*task, *stream, "--restart", "always", "--detach")
+            await_echo(port, b"before")
+        with device(TODAY):
+            await_echo(port, b"updated")
+            succeed("round", "start", "--on", "proplet-1,old")
+            waiting = roost(today, *task, "--approval-timeout", 1, *at)
+            assert (waiting.returncode != 0, "program approve" in waiting.stderr) == (True, True)
+        with device(LAST_RELEASE):
+            await_echo(port, b"rolled back")
