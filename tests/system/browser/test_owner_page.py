@@ -196,14 +196,16 @@ def withdraw_and_export(page: Page) -> None:
     record = read_rows(page.download("Export as CSV", "north-history-*.csv"))
     steps = [(row["kind"], row["action"]) for row in record]
     decisions = [
+        ("dataset", "added"),
         ("terms", "set"),
         ("terms", "set"),
         ("project", "approved"),
         ("project", "withdrawn"),
+        ("terms", "set"),
     ]
     decisions += [("dataset", "began to remove"), ("dataset", "removed")]
     assert [step for step in steps if step[0] != "sent"] == decisions
-    approved = record[steps.index(decisions[2]) : steps.index(decisions[3])]
+    approved = record[steps.index(decisions[3]) : steps.index(decisions[4])]
     senders = " ".join(row["description"] for row in approved if row["action"] == "sent")
     assert re.search("the project risk-study .* data of fruit.* built-in training", senders)
     assert all(datetime.fromisoformat(row["time"]).tzinfo for row in record)
