@@ -55,7 +55,7 @@ def test_the_first_sum_of_a_holdout_has_the_omitted_cells_of_an_interaction(flee
         {"column": "sex", "op": "!=", "value": "m"},
         {"column": "ward", "op": "not in", "values": ["north", "west"]},
     ]
-    assert {"factors": omitted} in first["terms"]
+    assert omitted in [term["factors"] for term in first["terms"]]
 
 
 def test_the_pooled_threshold_rises_to_an_owners_and_cannot_be_lowered():

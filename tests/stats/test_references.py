@@ -178,7 +178,7 @@ def test_constant_terms_separation_and_non_convergence_are_reported(awkward, mon
         awkward.cox(DATA, "age + beds", time="days", event="died")
     with pytest.raises(FitError, match=r"separation.* by hospice"):
         awkward.cox(DATA, "age + hospice", time="days", event="hospice")
-    with pytest.raises(FitError, match="an outcome of fell has fewer than 5 rows"):
+    with pytest.raises(FitError, match="fell singles out fewer than 5 rows"):
         awkward.glm(DATA, "fell ~ age", family="binomial")
     with pytest.raises(FitError, match="exact linear function of age"):
         awkward.glm(DATA, "months ~ age")

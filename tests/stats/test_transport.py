@@ -28,7 +28,7 @@ def test_a_refusal_is_explained_by_the_latest_presence(monkeypatch):
     policies = Policies.select(known.values(), Options(DATA))
     pending = transport._PendingSum(None, "s", policies, known, "digest")
     pending._tasks["a"] = SimpleNamespace(
-        state=TaskStatus.FAILED, reason=DATA_REFUSED.name, message="refused"
+        state=TaskStatus.FAILED, reason=DATA_REFUSED.name, message="refused", message_code=None
     )
 
     def explain():

@@ -19,6 +19,7 @@ from roost.coordinator.core.handle import CoordinatorCore
 from roost.protocol.round.consent_requests import ConsentStart
 from roost.protocol.round.messages import ExperimentResume, ExperimentStart, ExperimentState
 from roost.protocol.round.preparation import Preparation
+from roost.protocol.round.topics import CONSENT_START, TOPICS
 from roost.protocol.task.consent import ConsentRequest
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.projects import ProjectStatus
@@ -100,6 +101,11 @@ def clinics():
     fleet.report("abc").index()
     fleet.advance_time(5)
     return fleet
+
+
+def test_the_site_permits_the_coordinator_to_ask():
+    """Regression: the broker dropped the requests, since the ACL is generated from this table."""
+    assert CONSENT_START in TOPICS
 
 
 def test_built_in_training_asks_nobody(clinics):

@@ -28,6 +28,8 @@ _OPPOSITES: Final = (
     ("missing", "present"),
 )
 _NEGATIONS: Final = dict([*_OPPOSITES, *(pair[::-1] for pair in _OPPOSITES)])
+_SCALE: Final = 0.9999
+"""Puts an indicator's sum just above its count, where rounding cannot lower its units digit."""
 _TWO_VALUES: Final = 2
 _MAX_TERMS: Final = 256
 """The most terms that the guest accepts in one query."""
@@ -60,7 +62,7 @@ class ModelCells:
                 raise self.explain(rare)
             cells = []
         query = {"op": "moments", "terms": [*cells, *self._terms], "complete": True, **keys}
-        # The digits of an indicator's sums are 0, except for the one that is its count.
+        # Of the digits of an indicator's sums, only the one that is its count can be small.
         width = _WIDTH * len(query["terms"])
         section = Section(1, width, CellRule.MERGE, counts=max(1, _WIDTH * len(cells)))
         total = require_no_overflow(self._study.sum(query, [section]))
@@ -122,7 +124,7 @@ def _cross(keys: Sequence[str], used: Sequence[Mapping[str, _Condition]]) -> Ite
             values = [condition["value"] for condition in (first, *others)]
             rest = {"column": first["column"], "op": "not in", "values": values}
         axes.append([first, *others, rest])
-    return ({"factors": list(cell)} for cell in itertools.product(*axes))
+    return ({"factors": list(cell), "scale": _SCALE} for cell in itertools.product(*axes))
 
 
 def _split(block: Block, skipped: int) -> Iterator[Moments]:
