@@ -21,9 +21,9 @@ _SHARED = (
     "base/buffer", "base/common", "base/random", "base/sha256", "data/dataset", "data/holdout",
     "data/people", "formats/json", "formats/npy", "formats/safetensors", "formats/text",
     "mlp/kernels", "mlp/network", "model/model", "model/model_json", "model/model_reader",
-    "model/model_safetensors", "privacy/csprng", "privacy/fixed_point", "tables/column_matching",
-    "tables/series", "tables/table", "tables/table_schema", "tables/table_summary",
-    "tables/text_match", "trees/ensemble", "update/update",
+    "model/model_safetensors", "privacy/csprng", "privacy/fixed_point", "privacy/purposes",
+    "tables/column_matching", "tables/series", "tables/table", "tables/table_schema",
+    "tables/table_summary", "tables/text_match", "trees/ensemble", "update/update",
 )  # fmt: skip
 STATS_GUEST = Guest(
     HERE / "stats",

@@ -15,6 +15,7 @@
 #include "predict.h"
 #include "data/preparation.h"
 #include "base/random.h"
+#include "privacy/purposes.h"
 #include "privacy/sum_input.h"
 #include "serving/serve.h"
 #include "tables/table.h"
@@ -88,7 +89,17 @@ static dataset load_samples(const model *m, const hyperparams *h, const npy *lab
     return load_table(h->dataset, m->schema, inputs, model_output_size(m), m->trees != NULL, use);
 }
 
+static void require_model_purposes(const model *m, const hyperparams *h, bool is_training) {
+    require_purpose("training", SENDS_UPDATES, "training or evaluating a model");
+    if (m->schema != NULL) require_purpose("training", SENDS_TABLES, "models of tables");
+    if (m->graph != NULL) require_purpose("training", SENDS_GRAPHS, "graph models");
+    if (m->is_gaussian && is_training)
+        require_purpose("training", SENDS_COVARIANCES, "the covariances of an anomaly detector");
+    if (h->reports_auc) require_purpose("auc", 1, "AUC histograms");
+}
+
 static dataset load_model_data(model *m, const hyperparams *h, bool is_training) {
+    require_model_purposes(m, h, is_training);
     redact_sensitive_errors(h->is_private);
     require_label(h->dataset);
     preparation prepared = {0};
@@ -217,14 +228,22 @@ static void report_memory(void) {
     close_output(out, path);
 }
 
-/* Each private query has its own argument, which a released guest rejects instead of answering. */
+static void require_summarizable(const hyperparams *h) {
+    require_purpose("training", SENDS_TABLES, "table summaries");
+    require_table(h->dataset);
+}
+
+/* Clients request `describe` as `rounded-columns` with REPORT_WITHHELD, because a device may run
+ * the guest of 0.6.0, whose `describe` has exact statistics and every class. */
 static void report_on_table(const char *mode) {
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    require_table(h.dataset);
+    require_summarizable(&h);
     const string_list none = {0};
-    if (strcmp(mode, "describe") == 0) write_summary(h.dataset, EXACT_STATISTICS);
-    else if (strcmp(mode, "columns") == 0) write_summary(h.dataset, NO_STATISTICS);
-    else if (strcmp(mode, "rounded-columns") == 0) write_summary(h.dataset, ROUNDED_STATISTICS);
+    bool reports_withheld = getenv("REPORT_WITHHELD") != NULL;
+    if (strcmp(mode, "describe") == 0) write_summary(h.dataset, (summary_options){true, true});
+    else if (strcmp(mode, "columns") == 0) write_summary(h.dataset, (summary_options){false, false});
+    else if (strcmp(mode, "rounded-columns") == 0)
+        write_summary(h.dataset, (summary_options){true, reports_withheld});
     else if (strcmp(mode, "survey") == 0) write_survey(h.dataset, OUT_DIR "/table", true, none);
     else if (strcmp(mode, "classes") == 0) write_survey(h.dataset, OUT_DIR "/table", false, none);
     else if (strcmp(mode, "categories") == 0)
@@ -241,7 +260,7 @@ static bool answer_survey(void) {
     if (getenv("ROUND_ID") != NULL) return false;
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
     if (!h.is_survey) return false;
-    require_table(h.dataset);
+    require_summarizable(&h);
     write_survey(h.dataset, OUT_DIR "/model", h.surveys_statistics, h.surveyed_inputs);
     return true;
 }

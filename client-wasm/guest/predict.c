@@ -9,6 +9,7 @@
 #include "base/portable_math.h"
 #include "model/runner.h"
 #include "formats/text.h"
+#include "privacy/purposes.h"
 #include "training/training.h"
 #include "update/update.h"
 
@@ -41,6 +42,10 @@ graph_info describe_model(const model *m) {
 static dataset load_samples(const model *m, const graph_info *info, const hyperparams *h) {
     const char *hint = "give the task an input named x, or save the samples there as predict.npy";
     bool has_input = is_file(IN_DIR "/x");
+    if (!has_input && is_limited_to_purposes()) {
+        fail(EXIT_REFUSED, "the owner's terms do not cover predictions for a dataset's samples, "
+                           "which would reveal them; give the task an input named x");
+    }
     npy x = npy_read(has_input ? IN_DIR "/x" : dataset_path(h->dataset, "predict.npy"), hint);
     if (m->graph != NULL) return graph_samples(info, x, h);
     check_features(&x, info->input_size);

@@ -1,7 +1,8 @@
 /* The `predict` command: classes, next tokens, anomaly scores or values, in /out/predictions.
  *
  * It reads the task's input `x`, or else predict.npy in the dataset. It never reads x.npy: a model
- * can copy its input to its output, and permission to train must not expose the samples. */
+ * can copy its input to its output, and permission to train must not expose the samples. For the
+ * same reason, no purpose covers predict.npy. */
 #ifndef ROOST_PREDICT_H
 #define ROOST_PREDICT_H
 

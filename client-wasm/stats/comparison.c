@@ -2,7 +2,7 @@
 
 #include <math.h>
 
-enum { MIN_PEOPLE = 5, MIN_PEOPLE_FOR_SPREAD = 30, MAX_SPREAD_RATIO = 30 };
+enum { MIN_PEOPLE_FOR_SPREAD = 30, MAX_SPREAD_RATIO = 30 };
 
 /* Pooled values are rounded, so a device that dominates them cannot derive those of the others. */
 static bool can_compare(tally present, double own, double pooled) {

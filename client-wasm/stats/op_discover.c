@@ -137,7 +137,7 @@ void run_discover(scan *s, result *out) {
     uint32_t min_cell = s->policy->min_cell;
     for (size_t i = 0; i < count; i++) {
         insert_levels(&names, &columns[i],
-                      min_cell > MIN_CATEGORY_ROWS ? min_cell : MIN_CATEGORY_ROWS);
+                      min_cell > MIN_PEOPLE ? min_cell : MIN_PEOPLE);
     }
     put_name_table(&names, out);
 }

@@ -18,7 +18,7 @@ void run_summary(scan *s, result *out) {
     size_t length;
     FILE *stream = open_memstream(&text, &length);
     if (stream == NULL) fail(EXIT_RESOURCES, "out of memory; raise the task's memory limit");
-    print_summary(stream, q->data, NO_STATISTICS, is_allowed);
+    print_summary(stream, q->data, (summary_options){0}, is_allowed);
     if (ferror(stream) || fclose(stream) != 0 || length > MAX_TEXT_LENGTH) {
         fail(EXIT_BAD_INPUT, "the columns and categories exceed %d bytes", MAX_TEXT_LENGTH);
     }

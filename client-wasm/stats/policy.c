@@ -7,6 +7,7 @@
 #include "../guest/data/dataset.h"
 #include "../guest/tables/column_matching.h"
 #include "../guest/base/buffer.h"
+#include "../guest/privacy/purposes.h"
 
 /* A histogram with more bins than this is a quantile estimate, whatever the query calls it. */
 enum { MAX_HISTOGRAM_BINS = 200, NAME_CAPACITY = 40 };
@@ -156,6 +157,7 @@ void check_schema_columns(const policy *p, const table_schema *schema, const cha
 /* Analyses */
 
 void check_trees(const policy *p) {
+    require_purpose("trees", 1, "the histograms of boosted trees");
     if (p->guarded_datasets > 1) refuse("a task for trees can read only one guarded dataset");
     if (p->min_cell > 1) refuse("the histograms of trees cannot meet min_cell");
     size_t naming = 0;
@@ -212,7 +214,21 @@ static bool is_linear(const derived_column *d) {
            (d->op != DIVIDE || d->args[1].field == NULL);
 }
 
+/* Returns the level of `statistics` of the first release that could send a query's result. Parts
+ * that only withhold results, such as the test for dominance, need no consent. */
+static unsigned find_level(const query *q) {
+    if (q->op == CONCORDANCE || splits_people(q)) return 4;
+    if (q->has_own_intercept) return 3;
+    bool has_derived = false;
+    for (size_t i = 0; i < q->fields.count; i++) has_derived |= q->fields.items[i].derived != NULL;
+    bool extends_model = q->entry != NULL || q->weights != NULL || q->failures != NULL ||
+                         q->strata.count > 0 || q->sandwich != NO_SANDWICH || q->time_power > 0;
+    bool is_new = q->op == FOLLOW_UP || q->op == LOGRANK || q->pooled != NULL;
+    return has_derived || extends_model || is_new ? 2 : 1;
+}
+
 void check_query(const policy *p, const query *q) {
+    if (q->op != SUMMARY) require_purpose("statistics", find_level(q), "this analysis");
     for (const field *f = q->fields.items; f < q->fields.items + q->fields.count; f++) {
         if (f->derived == NULL) check_column(p, f->name);
         else require_any(p, ANY_MODEL | (is_linear(f->derived) ? MAY_KM : 0), "a derived column");

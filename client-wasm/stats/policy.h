@@ -19,7 +19,7 @@ typedef struct {
 } policy;
 
 /* Exits with the code that the proplet reports as `data_refused`. */
-#define refuse(...) fail((enum exit_code)77, __VA_ARGS__)
+#define refuse(...) fail(EXIT_REFUSED, __VA_ARGS__)
 
 /* Parses the values of ROOST_POLICY and ROOST_GUARDED. Either may be NULL. */
 policy parse_policy(const char *text, const char *guarded);
@@ -32,7 +32,7 @@ void check_column(const policy *p, const char *name);
 /* Refuses unless the owner allows all of a model's columns, as the dataset `data` spells them. */
 void check_schema_columns(const policy *p, const table_schema *schema, const char *data);
 
-/* Refuses unless the owner has no rules, or allows trees by name (STAT-096). */
+/* Refuses unless the owner has no rules, or allows trees by name and as a purpose (STAT-096). */
 void check_trees(const policy *p);
 
 /* Refuses a query whose columns, or whatever it computes from them, the owner does not allow. */

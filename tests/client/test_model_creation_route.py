@@ -27,14 +27,7 @@ def test_trees_on_two_devices_get_their_sum_size(front_ends, publish):
     assert publish.call_args.kwargs["sum_of"] == 2
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {"data": "rows", "sum_of": 2},
-        {"data": "rows", "sum_of": 3, "min_category_rows": 1},
-        {"layers": [2, 2], "sum_of": 3},
-    ],
-)
+@pytest.mark.parametrize("fields", [{"data": "rows", "sum_of": 2}, {"layers": [2, 2], "sum_of": 3}])
 def test_an_inapplicable_sum_size_is_refused(front_ends, publish, fields):
     response = create(front_ends, **fields)
     assert (response.status_code, "sum_of" in response.text, publish.called) == (422, True, False)

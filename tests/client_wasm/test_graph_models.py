@@ -199,7 +199,9 @@ def test_a_computed_value_never_fails_a_private_task(mode, loss, value, words):
 def test_token_ids_are_checked_before_any_sample_is_drawn():
     """GUEST-089."""
     job = Job(lookup_model("token", "mse"), mount(np.array([[0], [3]]), np.zeros(2, "f4")))
-    assert_refused(run(job), "sample 1 has the token id 3", "ids 0 to 2")
+    refused = run(job)
+    assert_refused(refused, "a token id out of range", "ids 0 to 2")
+    assert b"sample 1 has the token id 3" in refused.files["private-cause"]
     settings = {"dp_sgd": {**DP_SGD, "rate": 0.001}, "holdout": 0}
     private = replace(job, hyperparams=settings, input="private_model")
     assert_refused(run(private), "withholds details")

@@ -268,8 +268,8 @@ def test_invalid_samples_file_is_rejected_with_a_reason(x: bytes, words: list[st
 @pytest.mark.parametrize(
     ("y", "words"),
     [
-        (Y + 1, ["label 1 is 2", "labels 0 to 1"]),
-        (Y - 1, ["label 0 is -1"]),
+        (Y + 1, ["out of range", "labels 0 to 1"]),
+        (Y - 1, ["out of range"]),
         (Y.astype("f8"), ["floats", "astype('<i8')"]),
         (np.full(6, 2**64 - 1, "u8"), ["labels 0 to 1"]),
         (np.stack([Y, Y], axis=1), ["2 values per sample"]),

@@ -1,6 +1,8 @@
 """What the guest reports about a table, and what stays on the device."""
 
 import json
+import re
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -40,7 +42,7 @@ def test_categories_are_sorted_and_rare_categories_are_withheld(tmp_path, query,
     """TABLE-011."""
     reply = ask(imported(tmp_path, patients(*["50.5,kuru,ill"] * rare_rows)), query)
     column = json.loads(reply)["inputs"][1]
-    assert column.pop("withheld", False) == (query == "describe")
+    assert column.pop("withheld", None) == (True if query == "describe" else None)
     assert column == {"name": "diagnosis", "kind": "words", "words": ["asthma", "zoster"]}
 
 
@@ -61,10 +63,73 @@ def test_rare_categories_are_withheld_for_tables_of_earlier_releases(folder):
     assert sent[at]["words"] == sorted(common) != words
 
 
-def test_only_a_non_private_query_can_lower_the_category_threshold(tmp_path):
-    files = imported(tmp_path, patients("50.5,kuru,ill"))
-    assert b"kuru" in ask(files, "describe", MIN_CATEGORY_ROWS="1")
-    assert b"kuru" not in ask(files, "columns", MIN_CATEGORY_ROWS="1")
+@pytest.mark.parametrize("query", ["describe", *PRIVATE, "survey", "moments", "check"])
+def test_no_query_reveals_the_values_or_the_class_of_one_person(tmp_path, query):
+    """TABLE-011, TABLE-013, TABLE-014, TABLE-015."""
+
+    def answer(name, load, diagnosis, kind):
+        header, *rows = patients().splitlines()
+        lines = [f"load,{header}", *(f",{row}" for row in rows), f"{load},55,{diagnosis},{kind}"]
+        files = imported(tmp_path / name, "\n".join(lines))
+        known = schema_for(files)
+        known = replace(known, output=replace(known.output, classes=("ill", "well")))
+        return ask(files, query, schema_for_devices(known), MIN_CATEGORY_ROWS="1")
+
+    reply = answer("a", 51234, "kuru", "huntington")
+    assert reply == answer("b", 7.5, "gout", "relapsed")
+    assert not re.search(rb'51234|kuru|huntington|"count":1\b|"rows"', reply)
+
+
+def test_a_summary_marks_what_it_withholds(tmp_path):
+    """TABLE-015, TABLE-095."""
+    common, rare = (imported(tmp_path / n, patients(*r)) for n, r in (("a", []), ("b", ["1,x,y"])))
+    known = schema_for_devices(schema_for(common))
+    for files, is_withheld in ((common, False), (rare, True)):
+        reply = ask(files, "rounded-columns", REPORT_WITHHELD="1")
+        assert reply == ask(files, "describe")
+        label = json.loads(reply)["output"]
+        assert (label["classes"], label["withheld"]) == (["ill", "well"], is_withheld)
+        assert json.loads(ask(files, "check", known)).get("skips_rows", False) == is_withheld
+        assert "skips_rows" not in json.loads(ask(files, "private-check", known))
+
+
+@pytest.mark.parametrize(("events", "classes"), [(0, ["no"]), (2, ["no", "yes"])])
+def test_a_rare_outcome_keeps_its_class_only_if_it_occurs(tmp_path, events, classes):
+    """TABLE-011."""
+    files = imported(tmp_path, patients(*["50.5,asthma,yes"] * events, classes=("no", "no")))
+    assert json.loads(ask(files, "describe"))["output"]["classes"] == classes
+
+
+def test_a_constant_is_exact_and_a_rare_flag_counts_as_constant(tmp_path):
+    """TABLE-014."""
+    rows = "".join(f"3025,{int(n == 7)},{n % 2},{n}.5\n" for n in range(32))
+    files = imported(tmp_path, f"altitude,flag,common,kind\n{rows}")
+    altitude, flag, common = json.loads(ask(files, "describe"))["inputs"]
+    assert (altitude["sum"] / 32, altitude["spread"], altitude["zero_one"]) == (3025, 0, False)
+    assert (flag["sum"], flag["squares"], flag["zero_one"]) == (0, 0, True)
+    assert (common["sum"], common["spread"], common["zero_one"]) == (16, 8, True)
+
+
+def test_one_value_among_zeros_is_rounded_before_a_secure_sum(tmp_path):
+    """TABLE-013."""
+
+    def moments(name, income):
+        rows = "".join(f"{income if n == 7 else 0},{'ab'[n % 2]}\n" for n in range(32))
+        files = imported(tmp_path / name, f"income,kind\n{rows}")
+        return ask(files, "moments", schema_for_devices(schema_for(files)))
+
+    assert moments("a", 51234) == moments("b", 50000)
+
+
+def test_a_class_is_not_named_if_all_classes_are_rare(tmp_path):
+    """TABLE-075, GUEST-142."""
+    known = schema_for(imported(tmp_path / "a", patients()))
+    files = imported(tmp_path / "b", patients(rows=4, classes=("secret", "hidden")))
+    reply = json.loads(ask(files, "check", schema_for_devices(known)))
+    done = run(Job(model_for(known, random_layers([3, 2], 1)), files))
+    assert (reply["fits"], done.code) == (False, 2)
+    assert not re.search("secret|hidden", reply["reason"] + done.stderr)
+    assert re.search(b"secret|hidden", done.files["private-cause"])
 
 
 @pytest.mark.parametrize("query", PRIVATE)

@@ -251,14 +251,20 @@ def test_out_of_range_value_error_names_the_file_and_row(
     raw[-4:] = np.float32(value).tobytes()
     done = run(Job(model, {**files, f"train/{name}": bytes(raw)}))
     assert done.code == 2
-    assert f"{name}: row 2" in done.stderr
+    assert f"{name} has a value of" in done.stderr
+    assert b"row 2" in done.files["private-cause"]
 
 
-def test_describe_yields_the_same_schema_as_table_json(tmp_path: Path) -> None:
+def test_describe_yields_the_schema_of_table_json_with_rounded_scales(tmp_path: Path) -> None:
     files = imported(tmp_path, TABLE)
     done = run(Job(None, files, argv=["describe"]))
     assert done.code == 0, done.stderr
-    assert merge_schemas({"p": json.loads(done.files["table"])})[0] == schema_for(files)
+    rounded, exact = merge_schemas({"p": json.loads(done.files["table"])})[0], schema_for(files)
+    assert rounded.output == exact.output
+    for got, wanted in zip(rounded.inputs, exact.inputs, strict=True):
+        assert (got.name, got.kind, got.words) == (wanted.name, wanted.kind, wanted.words)
+        assert 0.5 <= (got.scale / wanted.scale) ** 2 <= 2
+        assert abs(got.mean - wanted.mean) <= got.scale / 4
     plain = run(Job(None, {"train/x.npy": b""}, argv=["describe"]))
     assert plain.code == 2
     assert "import the table again" in plain.stderr

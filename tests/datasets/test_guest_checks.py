@@ -27,13 +27,13 @@ def images(folder, *names):
 
 
 def assert_rejected(outcome, words):
-    assert (outcome.code, outcome.files) == (2, {})
+    assert (outcome.code, outcome.files.keys() - {"private-cause"}) == (2, set())
     assert words in outcome.stderr
 
 
 def test_classes_are_mapped_by_name(tmp_path):
     """DATASET-041. The device lacks a class, and each model always predicts fox."""
-    folder = images(tmp_path, "Cat", "fox", "fox", "fox")
+    folder = images(tmp_path, *["Cat", "fox", "fox", "fox"] * 5)
     model = linear(SHAPE, (3,), bias=[0, 0, 1], classes=["cat", "dog", "fox"])
     assert evaluate(model, folder)["accuracy"] == 0.75
     binary = linear(SHAPE, (1,), "bce_with_logits", bias=-1, classes=["fox", "cat"])

@@ -74,7 +74,8 @@ def promised_lines(record: list[str], changes: str, listed: set[str]) -> list[st
     """Return the lines of a record that must still hold.
 
     A name is exempt if the first column of a table in `changes` lists the name or its class or
-    module, and the reference no longer lists the name.
+    module, and the reference no longer lists the name. So is an optional parameter that the first
+    column lists as `FUNCTION(PARAMETER=)`.
 
     Args:
         record: The lines of the record.
@@ -84,6 +85,13 @@ def promised_lines(record: list[str], changes: str, listed: set[str]) -> list[st
     first_cells = "".join(re.findall(r"^ *\|[^|]*", changes, re.MULTILINE))
     removed = re.findall(r"`([\w.]+)`", first_cells)
     public = set(map(dotted_name, listed))
+    for function, parameter in re.findall(r"`([\w.]+)\((\w+=)\)`", first_cells):
+        record = [
+            line.replace(f", {parameter}", "")
+            if dotted_name(line).endswith(f".{function}")
+            else line
+            for line in record
+        ]
     return [
         line
         for line in record

@@ -9,42 +9,60 @@
 
 /* Read in chunks: the host allocates a buffer per read, and cannot reuse a large one. */
 enum { READ_CHUNK = 1 << 18 };
+enum { MESSAGE_CAPACITY = 1024 };
 
 static bool is_redacting;
 
-static _Noreturn void fail_with(enum exit_code code, const char *format, va_list args) {
-    char line[1024];
-    vsnprintf(line, sizeof line, format, args);
-    /* Messages contain untrusted names and values, so restrict them to one printable line. */
-    for (char *c = line; *c != '\0'; c++) {
+/* Messages contain untrusted names and values, so restrict them to one printable line. */
+static void make_printable(char *text) {
+    for (char *c = text; *c != '\0'; c++) {
         if (*c < ' ' || *c > '~') *c = '?';
     }
+}
+
+_Noreturn void fail(enum exit_code code, const char *format, ...) {
+    char line[MESSAGE_CAPACITY];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(line, sizeof line, format, args);
+    va_end(args);
+    make_printable(line);
     fflush(stdout);
     fprintf(stderr, "error: %s\n", line);
     exit(code);
 }
 
-_Noreturn void fail(enum exit_code code, const char *format, ...) {
-    va_list args;
-    va_start(args, format);
-    fail_with(code, format, args);
+static void write_private_cause(const char *cause, const char *detail) {
+    FILE *out = fopen(OUT_DIR "/private-cause", "wb");
+    if (out == NULL) return; /* The task's own failure matters more. */
+    fprintf(out, *detail == '\0' ? "%s%s\n" : "%s (%s)\n", cause, detail);
+    fclose(out);
+}
+
+static _Noreturn void fail_on_sample(const char *format, va_list args) {
+    char cause[MESSAGE_CAPACITY];
+    vsnprintf(cause, sizeof cause, format, args);
+    char *detail = cause + strcspn(cause, FOR_OWNER);
+    if (*detail != '\0') *detail++ = '\0';
+    if (is_redacting || *detail != '\0') write_private_cause(cause, detail);
+    if (is_redacting) {
+        fail(EXIT_BAD_INPUT, "the data does not fit the model (a private task withholds details); "
+                             "to see them, run `roost data sent` on the device");
+    }
+    fail(EXIT_BAD_INPUT, "%s", cause);
 }
 
 _Noreturn void fail_sensitive(const char *format, ...) {
-    if (is_redacting) {
-        fail(EXIT_BAD_INPUT, "the data does not fit the model (a private task withholds details); "
-                             "to see them, run `roost guest run` without dp_sgd on the device");
-    }
     va_list args;
     va_start(args, format);
-    fail_with(EXIT_BAD_INPUT, format, args);
+    fail_on_sample(format, args);
 }
 
 void fail_unless_private(const char *format, ...) {
     if (is_redacting) return;
     va_list args;
     va_start(args, format);
-    fail_with(EXIT_BAD_INPUT, format, args);
+    fail_on_sample(format, args);
 }
 
 void redact_sensitive_errors(bool redact) { is_redacting = redact; }

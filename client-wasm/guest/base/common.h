@@ -30,14 +30,22 @@ enum exit_code {
     EXIT_BAD_INPUT = 2, /* invalid model, data, settings or environment; a retry will not help */
     EXIT_DIVERGED = 3, /* the loss or a parameter became NaN or infinite */
     EXIT_RESOURCES = 4, /* out of memory, or /out cannot be written */
+    EXIT_REFUSED = 77, /* the owner's terms forbid the task; the proplet reports `data_refused` */
 };
+
+/* A fact about fewer people than this stays on the device. */
+enum { MIN_PEOPLE = 5 };
 
 /* Prints "error: <message>" as one line of printable ASCII on stderr and exits with `code`. */
 _Noreturn void fail(enum exit_code code, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
-/* Like fail(EXIT_BAD_INPUT), for a message that reveals sample values or sample counts. A private
- * task prints a generic message instead. */
+/* In the format of fail_sensitive(), starts the part that only the device's owner may see. */
+#define FOR_OWNER "\n"
+
+/* Like fail(EXIT_BAD_INPUT), for a fault in the samples. Any value or rare name must follow
+ * FOR_OWNER, where the printed message ends. A private task prints a generic message instead. The
+ * whole text goes to /out/private-cause, which never leaves the device. */
 _Noreturn void fail_sensitive(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /* Like fail_sensitive(), for a value that the model computed from a sample. In a private task it

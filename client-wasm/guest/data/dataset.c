@@ -52,9 +52,9 @@ uint32_t *read_labels(const npy *y, size_t first, size_t count, size_t classes,
         int64_t label = npy_integer(y, i / count * y->columns + first + i % count);
         bool is_ignored = ignored != NULL && label == *ignored;
         if (!is_ignored && (label < 0 || (uint64_t)label >= classes)) {
-            fail_sensitive("%s: label %zu is %lld but the model knows labels 0 to %zu; relabel "
-                           "the data or use a model with more classes",
-                           y->path, i, (long long)label, classes - 1);
+            fail_sensitive("%s has a label out of range: the model knows labels 0 to %zu; relabel "
+                           "the data or use a model with more classes" FOR_OWNER "label %zu is %lld",
+                           y->path, classes - 1, i, (long long)label);
         }
         labels[i] = is_ignored ? IGNORED_LABEL : (uint32_t)label;
     }

@@ -60,8 +60,9 @@ static void check_tokens(const graph_info *info, const npy *x, const hyperparams
         int64_t token = npy_integer(x, i);
         bool is_target = i % x->columns >= info->input_size;
         if (is_target || (token >= 0 && (uint64_t)token < info->vocabulary)) continue;
-        fail_sensitive("%s: sample %zu has the token id %lld, but the model knows ids 0 to %zu",
-                       x->path, i / x->columns, (long long)token, info->vocabulary - 1);
+        fail_sensitive("%s has a token id out of range: the model knows ids 0 to %zu" FOR_OWNER
+                       "sample %zu has the token id %lld",
+                       x->path, info->vocabulary - 1, i / x->columns, (long long)token);
     }
 }
 
@@ -92,9 +93,9 @@ static float *read_targets(const npy *y, bool are_probabilities) {
     for (size_t i = 0; i < y->rows * y->columns; i++) {
         float target = targets[i] = (float)npy_real(y, i);
         if (are_probabilities ? target >= 0 && target <= 1 : isfinite(target)) continue;
-        fail_sensitive("%s: sample %zu has the target %g, which must be %s", y->path,
-                       i / y->columns, (double)target,
-                       are_probabilities ? "from 0 to 1" : "finite as a float32");
+        fail_sensitive("%s: every target must be %s" FOR_OWNER "sample %zu has the target %g", y->path,
+                       are_probabilities ? "from 0 to 1" : "finite as a float32", i / y->columns,
+                       (double)target);
     }
     return targets;
 }

@@ -6,6 +6,7 @@
 #include "../base/buffer.h"
 #include "../formats/json.h"
 #include "model_data.h"
+#include "people.h"
 #include "../base/random.h"
 #include "../tables/table_schema.h"
 #include "../formats/text.h"
@@ -191,10 +192,11 @@ static uint32_t *match_classes(const char *path, const string_list *local,
 }
 
 /* The message leaves the device, so it names no rare class, and none in a secure sum. */
-_Noreturn static void reject_class(const char *path, const char *name, size_t samples,
+_Noreturn static void reject_class(const char *path, const char *name, size_t people,
                                    bool is_summed) {
-    if (is_summed || samples < MIN_CATEGORY_ROWS) {
-        fail_sensitive("%s has a class that the model lacks; to see which, %s", path, fix);
+    if (is_summed || people < MIN_PEOPLE) {
+        fail_sensitive("%s has a class that the model lacks; to see which, %s" FOR_OWNER "it is %s",
+                       path, fix, name);
     }
     fail_sensitive("%s has the class \"%.120s\", which the model lacks; rename or remove it, and %s",
                    path, name, fix);
@@ -210,14 +212,16 @@ static const npy *map_labels(const char *name, const char *path, const string_li
     npy *y = allocate(1, sizeof *y, "the labels");
     *y = npy_read(dataset_path(name, "y.npy"), fix);
     uint32_t *labels = read_labels(y, 0, y->columns, local->count, NULL);
-    size_t *samples = allocate(local->count, sizeof *samples, "the classes");
+    const uint32_t *subjects = read_people(name, y->rows);
+    size_t *people = allocate(local->count, sizeof *people, "the classes");
+    size_t *previous = allocate(local->count, sizeof *previous, "the classes");
     for (size_t i = 0; i < y->rows * y->columns; i++) {
-        samples[labels[i]]++;
+        people[labels[i]] += is_new_person(subjects, i / y->columns, &previous[labels[i]]);
         labels[i] = indexes[labels[i]];
     }
     for (size_t i = 0; i < local->count; i++) {
-        if (samples[i] == 0 || indexes[i] < count) continue;
-        reject_class(path, local->items[i], samples[i], is_summed);
+        if (people[i] == 0 || indexes[i] < count) continue;
+        reject_class(path, local->items[i], people[i], is_summed);
     }
     y->kind = 'u', y->item_size = sizeof *labels, y->is_uint8 = false;
     y->data = (const unsigned char *)labels;

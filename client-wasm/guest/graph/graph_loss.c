@@ -8,8 +8,9 @@ typedef struct {
 
 static size_t class_index(const graph_info *info, float label) {
     if (!(label >= 0 && label < (float)info->classes) || label != (float)(size_t)label) {
-        fail_sensitive("label %g is not a class of the model, which has classes 0 to %zu",
-                       (double)label, info->classes - 1);
+        fail_sensitive("a label is not a class of the model, which has classes 0 to %zu" FOR_OWNER
+                       "it is %g",
+                       info->classes - 1, (double)label);
     }
     return (size_t)label;
 }
@@ -38,7 +39,7 @@ static double clamped_log(double x) {
 
 static loss_term binary_term(const graph_info *info, float output, float target) {
     if (!(target >= 0 && target <= 1)) {
-        fail_unless_private("binary cross-entropy needs targets from 0 to 1, got %g",
+        fail_unless_private("binary cross-entropy needs targets from 0 to 1" FOR_OWNER "got %g",
                             (double)target);
         target = target > 1 ? 1 : 0;
     }
@@ -47,8 +48,8 @@ static loss_term binary_term(const graph_info *info, float output, float target)
         return (loss_term){real_softplus(output) - x * y, vec_sigmoid(splat(output))[0] - y};
     }
     if (x < 0 || x > 1) {
-        fail_unless_private("the loss bce needs outputs from 0 to 1, got %g; end the model with a "
-                            "sigmoid, or use bce_with_logits",
+        fail_unless_private("the loss bce needs outputs from 0 to 1; end the model with a "
+                            "sigmoid, or use bce_with_logits" FOR_OWNER "got %g",
                             x);
         x = x > 1 ? 1 : 0;
     }

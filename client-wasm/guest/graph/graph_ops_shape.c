@@ -121,9 +121,9 @@ static size_t checked_index(const graph_value *v, float index, size_t length) {
             *bad_index_flag = true;
             return 0;
         }
-        fail_unless_private("token id or index %g is out of range: node %zu of the model accepts "
-                            "integers from 0 to %zu",
-                            (double)index, v->node->index, length - 1);
+        fail_unless_private("a token id or index is out of range: node %zu of the model accepts "
+                            "integers from 0 to %zu" FOR_OWNER "got %g",
+                            v->node->index, length - 1, (double)index);
         return 0;
     }
     return (size_t)index;

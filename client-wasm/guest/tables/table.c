@@ -47,8 +47,8 @@ const char *samples_path(const char *name) {
 static float scaled(const npy *from, size_t row, double value, const column *expected) {
     float number = (float)((value - expected->mean) / expected->scale);
     if (isfinite(number)) return number;
-    fail_sensitive("%s: row %zu has %g as %s, which is out of the model's range", from->path, row,
-                   value, expected->name);
+    fail_sensitive("%s has a value of %s that is out of the model's range" FOR_OWNER "row %zu has %g",
+                   from->path, expected->name, row, value);
 }
 
 /* Encodes one schema column into `out`, whose rows are `stride` values apart. */
@@ -96,19 +96,20 @@ static void encode_raw(const npy *x, size_t from, const column *local, const col
 static bool drops_unknown_rows(const npy *y, const uint32_t *people, const column *local,
                                const table_schema *expected, bool is_trees, table_use use) {
     bool hides_names = use.is_private || expected->source != NULL;
-    const char *unknown = find_unknown_class(y, people, local, &expected->output, hides_names);
-    if (unknown == NULL) {
+    unknown_classes unknown = find_unknown_classes(y, people, local, &expected->output, hides_names);
+    if (!unknown.prevents_training) {
         if (use.has_noise) return use.is_training || !use.keeps_all_rows;
         return hides_names && !(is_trees || expected->is_extended || use.keeps_all_rows);
     }
     if (!use.is_training) return false;
     static const char fix[] = "add it with `roost model extend`";
-    if (hides_names) {
-        fail_sensitive("%s has rows with a class of %s that the model does not know; %s", y->path,
-                       local->name, fix);
+    if (hides_names || !unknown.is_common) {
+        fail_sensitive("%s has rows with a class of %s that the model does not know; %s" FOR_OWNER
+                       "it is %s",
+                       y->path, local->name, fix, unknown.name);
     }
     fail_sensitive("%s has rows with %s = %s, a class that the model does not know; %s", y->path,
-                   local->name, unknown, fix);
+                   local->name, unknown.name, fix);
 }
 
 /* Sets the labels of `d`. Rows of unknown classes are dropped, or get UNKNOWN_LABEL. */

@@ -256,16 +256,16 @@ size_t *count_classes(const npy *y, const uint32_t *people, const column *label)
     return counts;
 }
 
-const char *find_unknown_class(const npy *y, const uint32_t *people, const column *label,
-                               const column *expected, bool limits_rare) {
+unknown_classes find_unknown_classes(const npy *y, const uint32_t *people, const column *label,
+                                     const column *expected, bool limits_rare) {
     size_t *counts = count_classes(y, people, label);
     bool *is_unknown = allocate(label->words.count, sizeof *is_unknown, "the classes");
     const char *last = NULL;
     for (size_t c = 0; c < label->words.count; c++) {
         if (find_column_category(expected, label->words.items[c]) < expected->words.count)
             continue;
-        last = label->words.items[c];
-        if (counts[c] >= MIN_CATEGORY_ROWS) return last;
+        if (counts[c] > 0) last = label->words.items[c];
+        if (counts[c] >= MIN_PEOPLE) return (unknown_classes){last, true, true};
         is_unknown[c] = true;
     }
     size_t total = 0, previous = 0, affected = 0, previous_affected = 0, kept_rows = 0;
@@ -274,6 +274,6 @@ const char *find_unknown_class(const npy *y, const uint32_t *people, const colum
         if (!is_unknown[class_of_row(y, row, label)]) kept_rows++;
         else affected += is_new_person(people, row, &previous_affected);
     }
-    bool are_few = !limits_rare || affected < MIN_CATEGORY_ROWS || affected <= total / 10;
-    return are_few && kept_rows > 0 ? NULL : last;
+    bool are_few = !limits_rare || affected < MIN_PEOPLE || affected <= total / 10;
+    return (unknown_classes){last, false, last != NULL && !(are_few && kept_rows > 0)};
 }

@@ -6,9 +6,6 @@
 #include "../formats/npy.h"
 #include "series.h"
 
-/* A category of fewer people than this is rare: its name stays on the device. */
-enum { MIN_CATEGORY_ROWS = 5 };
-
 typedef struct {
     char **items;
     size_t count;
@@ -44,7 +41,7 @@ typedef struct {
     string_list empty; /* columns in which no row has a value */
     double rows; /* in table.json */
     bool has_people; /* whether table.json has version 2: the table was imported with an id */
-    char *source; /* set in a schema that was built without the devices' rare classes */
+    char *source; /* set in a schema from public columns, or from a private request */
     bool is_extended; /* in a schema: a class was added after the model was created */
     series_layout series;
 } table_schema;
@@ -86,11 +83,16 @@ size_t class_of_row(const npy *y, size_t row, const column *label);
 /* Returns the number of people in each class. For `people`, see people.h. */
 size_t *count_classes(const npy *y, const uint32_t *people, const column *label);
 
-/* Returns a class in the table that the model lacks and that prevents training, or NULL.
- *
- * Unknown classes are tolerated if they are rare, because training skips their rows. With
- * `limits_rare`, they may in total cover a tenth of the people, or fewer than MIN_CATEGORY_ROWS. */
-const char *find_unknown_class(const npy *y, const uint32_t *people, const column *label,
-                               const column *expected, bool limits_rare);
+/* The classes of a table that a model lacks. */
+typedef struct {
+    const char *name; /* one of them, a common one if there is any; NULL if there is none */
+    bool is_common; /* whether `name` may leave the device */
+    bool prevents_training;
+} unknown_classes;
+
+/* Finds the classes that `expected` lacks. Training skips their rows if they are rare. With
+ * `limits_rare`, they may in total cover a tenth of the people, or fewer than MIN_PEOPLE. */
+unknown_classes find_unknown_classes(const npy *y, const uint32_t *people, const column *label,
+                                     const column *expected, bool limits_rare);
 
 #endif

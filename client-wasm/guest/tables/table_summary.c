@@ -112,16 +112,47 @@ static moments moments_per_person(table_rows *rows, const column *c) {
     return all;
 }
 
+/* Returns whether a column has only the values 0 and 1, as far as its sums can show. */
+static bool is_zero_one(const column *c) {
+    return c->sum >= 0 && c->sum <= c->count && fabs(c->squares - c->sum) <= 1e-9 * c->count;
+}
+
+/* Returns whether fewer than MIN_PEOPLE have one of the two values of a column of 0 and 1. */
+static bool has_rare_flag(const column *c, moments per_person) {
+    double rarer = fmin(per_person.mean, 1 - per_person.mean) * per_person.count;
+    return is_zero_one(c) && per_person.spread > 0 && rarer < MIN_PEOPLE - 1e-6;
+}
+
+/* Returns whether one value among zeros makes up a column's sum, which would then reveal it. */
+static bool has_lone_value(const column *c) {
+    return c->squares > 0 && fabs(c->sum * c->sum - c->squares) <= 1e-9 * c->squares;
+}
+
+static moments moments_of_people(table_rows *rows, const column *c) {
+    moments m = exact_moments(c);
+    return m.count > 0 && rows->table->has_people ? moments_per_person(rows, c) : m;
+}
+
 /* Keeps what scaling needs. One person more or less rarely changes the result. */
 static moments rounded_moments(table_rows *rows, const column *c) {
-    moments m = exact_moments(c);
-    if (m.count > 0 && rows->table->has_people) m = moments_per_person(rows, c);
-    if (m.count < MIN_CATEGORY_ROWS) return (moments){0};
+    moments m = moments_of_people(rows, c);
+    if (m.count < MIN_PEOPLE) return (moments){0};
     double deviation = sqrt(m.spread / m.count), count = nearest_power_of_two(m.count);
-    deviation = deviation > 1e-11 * fabs(m.mean) ? nearest_power_of_two(deviation) : 0;
-    double step = deviation > 0 ? deviation / 2 : nearest_power_of_two(fabs(m.mean)) / 4;
-    /* Adding 0 turns -0 into 0, which would reveal the sign of a small mean. */
+    /* Even a rounded deviation would show how few people have the rare value. */
+    if (has_rare_flag(c, m)) return (moments){count, round(m.mean), 0};
+    /* Like a common category, a constant is the value of every person. Adding 0 turns -0 into 0,
+     * which would reveal the sign of a small mean. */
+    if (!(deviation > 1e-11 * fabs(m.mean))) return (moments){count, m.mean + 0.0, 0};
+    deviation = nearest_power_of_two(deviation);
+    double step = deviation / 2;
     return (moments){count, round(m.mean / step) * step + 0.0, count * deviation * deviation};
+}
+
+/* Returns the moments for a secure sum: the exact ones, unless they describe too few people. */
+static moments summable_moments(table_rows *rows, const column *c) {
+    moments m = moments_of_people(rows, c);
+    bool is_revealing = m.count < MIN_PEOPLE || has_rare_flag(c, m) || has_lone_value(c);
+    return is_revealing ? rounded_moments(rows, c) : exact_moments(c);
 }
 
 static void put_number(FILE *out, const char *key, double value) {
@@ -132,19 +163,19 @@ static void put_number(FILE *out, const char *key, double value) {
     fprintf(out, ",\"%s\":%s", key, text);
 }
 
-static void put_statistics(FILE *out, table_rows *rows, const column *c,
-                           enum summary_detail detail) {
-    if (detail == NO_STATISTICS) return;
-    column sums = *c;
-    if (detail == ROUNDED_STATISTICS) {
-        moments m = rounded_moments(rows, c);
-        sums = (column){.count = m.count, .sum = m.count * m.mean, .spread = m.spread};
-        sums.squares = m.spread + sums.sum * m.mean;
-    }
-    put_number(out, "sum", sums.sum);
-    put_number(out, "squares", sums.squares);
-    if (!isnan(sums.spread)) put_number(out, "spread", sums.spread);
-    put_number(out, "count", sums.count);
+/* Returns whether enough people have values. */
+static bool put_statistics(FILE *out, table_rows *rows, const column *c) {
+    moments m = rounded_moments(rows, c);
+    double sum = m.count * m.mean;
+    put_number(out, "sum", sum);
+    put_number(out, "squares", m.spread + sum * m.mean);
+    put_number(out, "spread", m.spread);
+    put_number(out, "count", m.count);
+    return m.count > 0;
+}
+
+static void put_flag(FILE *out, const char *key, bool value) {
+    fprintf(out, ",\"%s\":%s", key, value ? "true" : "false");
 }
 
 /* Categories */
@@ -170,15 +201,14 @@ static size_t sort_categories(category *all, const string_list *words, const siz
     return count;
 }
 
-/* Writes the categories of at least `min_rows` people. Returns whether a row has another one. */
-static bool put_categories(FILE *out, const string_list *words, const size_t *rows,
-                           size_t min_rows) {
+/* Writes the common categories. Returns whether a row has another one. */
+static bool put_categories(FILE *out, const string_list *words, const size_t *rows) {
     category *all = allocate(words->count, sizeof *all, "the categories of a column");
     size_t count = sort_categories(all, words, rows), written = 0;
     bool withheld = false;
     fputc('[', out);
     for (size_t w = 0; w < count; w++) {
-        if (all[w].rows < min_rows) {
+        if (all[w].rows < MIN_PEOPLE) {
             withheld |= all[w].rows > 0;
             continue;
         }
@@ -206,28 +236,36 @@ static size_t *count_words(table_rows *rows, size_t at, const column *c) {
     return counts;
 }
 
-static bool is_binary(const column *label, const size_t *rows, const char *no, const char *yes) {
-    size_t inside = 0, outside = 0;
-    bool has_common = false;
+/* Returns whether a summary lists both classes of a binary label, although one may be rare. Their
+ * names are no secret, and a rare outcome needs its class. */
+static bool lists_pair(const column *label, const size_t *people, const char *const pair[2],
+                       bool needs_both) {
+    size_t sizes[2] = {0}, outside = 0;
     for (size_t c = 0; c < label->words.count; c++) {
         const char *name = label->words.items[c];
-        if (strcmp(name, no) == 0 || strcmp(name, yes) == 0) {
-            inside += rows[c];
-            has_common |= rows[c] >= MIN_CATEGORY_ROWS;
-        } else if (rows[c] >= MIN_CATEGORY_ROWS) return false;
-        else outside += rows[c];
+        if (strcmp(name, pair[0]) == 0) sizes[0] += people[c];
+        else if (strcmp(name, pair[1]) == 0) sizes[1] += people[c];
+        else if (people[c] >= MIN_PEOPLE) return false;
+        else outside += people[c];
     }
-    return has_common || (inside > 0 && outside == 0);
+    if (needs_both) return sizes[0] > 0 && sizes[1] > 0 && outside == 0;
+    bool has_common = sizes[0] >= MIN_PEOPLE || sizes[1] >= MIN_PEOPLE;
+    return has_common || (sizes[0] + sizes[1] > 0 && outside == 0);
 }
 
-/* A private summary of a binary label lists both classes, whether or not a row has the rare one. */
-static void put_classes(FILE *out, table_rows *data, const column *label, bool is_private) {
+/* Returns whether a class is withheld. A summary that cannot report that does not show whether
+ * the rare class of a binary label occurs either. */
+static bool put_classes(FILE *out, table_rows *data, const column *label, bool reports_withheld) {
+    static const char *const pairs[][2] = {{"no", "yes"}, {"0", "1"}};
     const npy *y = labels_of(data);
-    size_t *rows = count_classes(y, data->people, label);
+    size_t *people = count_classes(y, data->people, label);
     fputs(",\"classes\":", out);
-    if (is_private && is_binary(label, rows, "no", "yes")) fputs("[\"no\",\"yes\"]", out);
-    else if (is_private && is_binary(label, rows, "0", "1")) fputs("[\"0\",\"1\"]", out);
-    else put_categories(out, &label->words, rows, is_private ? MIN_CATEGORY_ROWS : 0);
+    for (size_t i = 0; i < sizeof pairs / sizeof *pairs; i++) {
+        if (!lists_pair(label, people, pairs[i], reports_withheld)) continue;
+        fprintf(out, "[\"%s\",\"%s\"]", pairs[i][0], pairs[i][1]);
+        return false;
+    }
+    return put_categories(out, &label->words, people);
 }
 
 /* Summary */
@@ -243,40 +281,37 @@ static void open_column(FILE *out, const column *c, bool is_label) {
     put_json_string(out, c->unit);
 }
 
-/* Only a plain request may change the threshold. */
-static size_t category_threshold(bool is_private) {
-    const char *text = getenv("MIN_CATEGORY_ROWS");
-    long expected = text == NULL || is_private ? 0 : atol(text);
-    return expected > 0 ? (size_t)expected : MIN_CATEGORY_ROWS;
+static void put_column(FILE *out, table_rows *data, const column *c, summary_options options) {
+    bool is_label = c == &data->table->output, withheld = false;
+    open_column(out, c, is_label);
+    if (c->is_categorical && is_label) {
+        withheld = put_classes(out, data, c, options.reports_withheld);
+    } else if (c->is_categorical) {
+        fputs(",\"words\":", out);
+        size_t at = (size_t)(c - data->table->inputs);
+        withheld = put_categories(out, &c->words, count_words(data, at, c));
+    } else if (options.has_statistics) {
+        withheld = !put_statistics(out, data, c);
+        /* Rounded statistics cannot confirm that the numbers stand for no and yes. */
+        if (options.reports_withheld && !withheld) put_flag(out, "zero_one", is_zero_one(c));
+    }
+    if (options.reports_withheld) put_flag(out, "withheld", withheld);
+    fputc('}', out);
 }
 
-void print_summary(FILE *out, const char *name, enum summary_detail detail,
+void print_summary(FILE *out, const char *name, summary_options options,
                    bool (*includes)(const char *column)) {
-    bool is_private = detail != EXACT_STATISTICS;
-    redact_sensitive_errors(is_private);
+    redact_sensitive_errors(!options.reports_withheld);
     table_schema table = read_table(name);
     table_rows data = {.name = name, .table = &table};
-    fputs("{\"v\":1", out);
-    if (!is_private) put_number(out, "rows", table.rows);
-    fputs(",\"inputs\":[", out);
+    fputs("{\"v\":1,\"inputs\":[", out);
     for (size_t at = 0, written = 0; at < table.count; at++) {
-        const column *c = &table.inputs[at];
-        if (includes != NULL && !includes(c->name)) continue;
+        if (includes != NULL && !includes(table.inputs[at].name)) continue;
         if (written++ > 0) fputc(',', out);
-        open_column(out, c, false);
-        if (c->is_categorical) {
-            fputs(",\"words\":", out);
-            size_t *rows = count_words(&data, at, c);
-            bool withheld = put_categories(out, &c->words, rows, category_threshold(is_private));
-            if (withheld && !is_private) fputs(",\"withheld\":true", out);
-        } else put_statistics(out, &data, c, detail);
-        fputc('}', out);
+        put_column(out, &data, &table.inputs[at], options);
     }
     fputs("],\"output\":", out);
-    open_column(out, &table.output, true);
-    if (table.output.is_categorical) put_classes(out, &data, &table.output, is_private);
-    else put_statistics(out, &data, &table.output, detail);
-    fputc('}', out);
+    put_column(out, &data, &table.output, options);
     size_t empty = 0;
     for (size_t at = 0; at < table.empty.count; at++) {
         if (includes != NULL && !includes(table.empty.items[at])) continue;
@@ -286,9 +321,9 @@ void print_summary(FILE *out, const char *name, enum summary_detail detail,
     fputs(empty > 0 ? "]}" : "}", out);
 }
 
-void write_summary(const char *name, enum summary_detail detail) {
+void write_summary(const char *name, summary_options options) {
     FILE *out = open_output(table_path);
-    print_summary(out, name, detail, NULL);
+    print_summary(out, name, options, NULL);
     close_output(out, table_path);
 }
 
@@ -306,20 +341,14 @@ void write_survey(const char *name, const char *path, bool has_statistics, strin
                          find_input(&table, categorical.items[i]) == NULL);
         if (!(c->is_categorical ? is_named : has_statistics)) continue;
         if (written++ > 0) fputc(',', out);
-        open_column(out, c, false);
-        if (c->is_categorical) {
-            fputs(",\"words\":", out);
-            put_categories(out, &c->words, count_words(&data, at, c), MIN_CATEGORY_ROWS);
-        } else put_statistics(out, &data, c, ROUNDED_STATISTICS);
-        fputc('}', out);
+        put_column(out, &data, c, (summary_options){.has_statistics = true});
     }
     fputs("],\"output\":", out);
     open_column(out, &table.output, true);
     if (table.output.is_categorical) {
         const npy *y = labels_of(&data);
         fputs(",\"classes\":", out);
-        put_categories(out, &table.output.words, count_classes(y, data.people, &table.output),
-                       MIN_CATEGORY_ROWS);
+        put_categories(out, &table.output.words, count_classes(y, data.people, &table.output));
     }
     fputs("}}", out);
     close_output(out, path);
@@ -335,7 +364,7 @@ static void put_fixed(FILE *out, fixed_point *number) {
 
 /* One line: the count, the sum, and the sum of squares. */
 static void put_moments(FILE *out, table_rows *rows, const column *local, const column *expected) {
-    moments m = expected->rounded ? rounded_moments(rows, local) : exact_moments(local);
+    moments m = expected->rounded ? rounded_moments(rows, local) : summable_moments(rows, local);
     fixed_point sum = WIDE_ZERO, squares = WIDE_ZERO;
     add_moments(&sum, &squares, m.count, m.mean, m.spread);
     fprintf(out, "%.0f", m.count);
@@ -357,7 +386,7 @@ void write_moments(const char *name) {
     close_output(out, moments_path);
 }
 
-/* Fit check. The reasons are worded like those of roost.tables.misfit. */
+/* Fit check. The reasons are worded like those of roost.tables.describe_schema_mismatch. */
 
 #define EXPLAIN(reason, ...)                                                                       \
     snprintf(reason + strlen(reason), REASON_CAPACITY - strlen(reason), __VA_ARGS__)
@@ -420,23 +449,25 @@ void write_schema_check(const char *name, bool is_private) {
     bool differs = lacks_columns(&table, &expected, reason) ||
                    inputs_differ(&table, &expected, reason) ||
                    label_differs(label, &expected.output, reason);
+    unknown_classes unknown = {0};
     if (!differs && label->is_categorical && getenv("ANY_CLASS") == NULL) {
         npy y = read_label_column(name);
         const uint32_t *people = read_table_people(name, &table, y.rows);
         bool skips_rare = is_private || expected.source != NULL;
-        const char *unknown = find_unknown_class(&y, people, label, &expected.output, skips_rare);
-        if (unknown != NULL && skips_rare) {
+        unknown = find_unknown_classes(&y, people, label, &expected.output, skips_rare);
+        if (unknown.is_common && !skips_rare) {
+            EXPLAIN(reason, "has %s = %s, a class that the model does not know", label->name,
+                    unknown.name);
+        } else if (unknown.prevents_training) {
             EXPLAIN(reason, "has a class of %s that the model does not know", label->name);
             EXPLAIN(reason, "; add it with `roost model extend`");
-        } else if (unknown != NULL) {
-            EXPLAIN(reason, "has %s = %s, a class that the model does not know", label->name,
-                    unknown);
         }
     }
     while (!is_utf8(reason)) reason[strlen(reason) - 1] = '\0'; /* truncated within a character */
     FILE *out = open_output(table_path);
     fprintf(out, "{\"v\":1,\"fits\":%s,\"reason\":", *reason == '\0' ? "true" : "false");
     put_json_string(out, reason);
+    if (!is_private && *reason == '\0' && unknown.name != NULL) put_flag(out, "skips_rows", true);
     fputc('}', out);
     close_output(out, table_path);
 }

@@ -9,17 +9,19 @@
 #include "../base/common.h"
 #include "table_schema.h"
 
-enum summary_detail {
-    EXACT_STATISTICS, /* for a plain request: also the row count and every class */
-    ROUNDED_STATISTICS,
-    NO_STATISTICS,
-};
+/* Every summary has only facts about at least MIN_PEOPLE people (TABLE-011, TABLE-014). */
+typedef struct {
+    bool has_statistics; /* rounded ones */
+    /* Whether it marks the columns that have rare categories or classes. One person can change such
+     * a mark, so a private request gets none. */
+    bool reports_withheld;
+} summary_options;
 
 /* Writes /out/table: each column's name, kind and unit, and its common categories, sorted. */
-void write_summary(const char *name, enum summary_detail detail);
+void write_summary(const char *name, summary_options options);
 
 /* Like write_summary(), to a stream. `includes`, unless NULL, selects the inputs by name. */
-void print_summary(FILE *out, const char *name, enum summary_detail detail,
+void print_summary(FILE *out, const char *name, summary_options options,
                    bool (*includes)(const char *column));
 
 /* Writes the label's common classes to `path`, and optionally the numeric inputs' rounded statistics

@@ -6,10 +6,12 @@
 #include "auc_histogram.h"
 #include "checkpoint.h"
 #include "class_weights.h"
+#include "label_shares.h"
 #include "../data/holdout.h"
 #include "../data/people.h"
 #include "../base/random.h"
 #include "../model/runner.h"
+#include "../privacy/purposes.h"
 #include "scaffold.h"
 #include "../series/forecast_errors.h"
 #include "../series/gaussian.h"
@@ -50,18 +52,12 @@ void add_label_shares(metrics *result, const double *shares, size_t classes) {
     add_shares(result, shares, classes, MAX_CLASS_SHARES);
 }
 
-static void count_labels(metrics *result, const dataset *data, const sample_set *s, size_t limit) {
-    size_t count = data->classes, labeled = 0;
-    if (count == 0) return;
-    double *shares = allocate(count, sizeof *shares, "the label shares");
-    for (size_t i = 0; i < s->count; i++) {
-        uint32_t label = data->labels[s->order[i]];
-        labeled += label != IGNORED_LABEL;
-        if (label < count) shares[label]++;
-    }
-    for (size_t k = 0; labeled > 0 && k < count; k++) shares[k] /= (double)labeled;
-    add_shares(result, shares, count, limit);
-    free(shares);
+/* Returns whether the owner's terms withhold the metrics of a set, which is in ascending order. */
+static bool is_too_small(const dataset *data, const sample_set *s) {
+    size_t people = 0, previous = 0;
+    for (size_t i = 0; i < s->count && people < MIN_PEOPLE; i++)
+        people += is_new_person(data->people, s->order[i], &previous);
+    return people < MIN_PEOPLE && is_limited_to_purposes();
 }
 
 sample_set new_sample_set(size_t capacity) {
@@ -162,7 +158,10 @@ static metrics evaluate_samples(model *m, const dataset *data, const sample_set 
     metrics result = total.count > 0 ? mean(total, data) : (metrics){0};
     add_forecast_errors(&result, &r, s);
     close_runner(&r);
-    count_labels(&result, data, s, MAX_CLASS_SHARES);
+    label_shares labels = measure_label_shares(data, s);
+    if (labels.shares != NULL) add_shares(&result, labels.shares, data->classes, MAX_CLASS_SHARES);
+    align_accuracy(&result, &labels);
+    free(labels.shares);
     if (data->classes == 2 && isfinite(total.probability)) {
         add_extra(&result, "mean_probability", total.probability / (double)total.count);
     }
@@ -250,7 +249,8 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
     size_t batch_size = h->batch_size < train_set.count ? h->batch_size : train_set.count;
     check_training_memory(m, h, batch_size);
     training_result result = {0};
-    if (holdout_set.count > 0) result.base = evaluate_samples(m, data, &holdout_set, h);
+    if (holdout_set.count > 0 && !is_too_small(data, &holdout_set))
+        result.base = evaluate_samples(m, data, &holdout_set, h);
     /* An extreme sample can overflow the loss, and JSON cannot represent NaN or infinity. */
     if (!isfinite(result.base.loss)) result.base = (metrics){0};
     if (m->is_gaussian) {
@@ -268,6 +268,15 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
     size_t per_epoch = samples_per_epoch(m, train_set.count, batch_size);
     size_t batches = (per_epoch + batch_size - 1) / batch_size;
     size_t epochs = h->steps ? (h->steps + batches - 1) / batches : h->epochs;
+    bool hides_short_epoch = is_limited_to_purposes() && h->steps % batches != 0 &&
+                             h->steps % batches * batch_size < MIN_PEOPLE;
+    if (hides_short_epoch && epochs == 1) {
+        fail(EXIT_BAD_INPUT, "this round would train on fewer than %d samples, which the owner's "
+                             "terms forbid; raise batch_size or the steps", MIN_PEOPLE);
+    }
+    /* A JSON update keeps its two metrics. */
+    label_shares labels = {0};
+    if (m->format == SAFETENSORS) labels = measure_label_shares(data, &train_set);
     if (epochs > 1) memoize_features(&r.backbone);
     size_t report_every = h->steps ? (epochs + REPORTS - 1) / REPORTS : 1;
     float steps = h->steps ? (float)h->steps * h->update_scale : (float)(batches * epochs);
@@ -289,18 +298,18 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
         }
         result.last = mean(run_epoch(&r, &taken, &o, epoch <= REPORTS ? epoch : 0, epochs), data);
         check_finite(m, result.last.loss, h, epoch);
+        align_accuracy(&result.last, &labels);
         if (epoch % report_every != 0 && epoch < epochs) continue;
         if (epoch < epochs) save_checkpoint_if_due(&saved, epoch);
-        report_epoch(result.last, epoch, epochs);
+        if (epoch > 1 || !hides_short_epoch) report_epoch(result.last, epoch, epochs);
     }
     if (data->predicts_change) add_forecast_errors(&result.last, &r, &train_set);
     close_runner(&r);
     result.last.num_samples = train_set.count; /* the weight, even after a partial epoch */
     /* Every device reports the same names, whatever its size: a secure sum would reveal a metric
-     * that only one device has. A JSON update keeps its two metrics. */
-    if (m->format == SAFETENSORS) {
-        count_labels(&result.last, data, &train_set, MAX_TRAINING_CLASS_SHARES);
-    }
+     * that only one device has. */
+    if (labels.shares != NULL)
+        add_shares(&result.last, labels.shares, data->classes, MAX_TRAINING_CLASS_SHARES);
     result.steps = h->steps;
     if (h->update_scale != 1) {
         scale_update(m, h->update_scale);
@@ -312,6 +321,7 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
 
 static metrics evaluate_or_fail(model *m, const dataset *data, const sample_set *s,
                                 const hyperparams *h) {
+    if (is_too_small(data, s)) return (metrics){0};
     metrics result = evaluate_samples(m, data, s, h);
     if (!isfinite(result.loss)) {
         fail(EXIT_DIVERGED,

@@ -49,9 +49,10 @@ sample_set new_sample_set(size_t capacity);
  * at most about 100 lines if `steps` is set. Fails if training diverges. */
 training_result train(model *m, const dataset *data, const hyperparams *h, uint64_t seed);
 
+/* Returns zeros if the owner's terms withhold the metrics of so few people (GUEST-141). */
 metrics evaluate(model *m, const dataset *data, const hyperparams *h);
 
-/* Evaluates on the holdout set. Returns zeros if that is empty. */
+/* Evaluates on the holdout set. Returns zeros if that is empty, or too small. */
 metrics evaluate_held_out(model *m, const dataset *data, const hyperparams *h);
 
 /* Writes the loss, the accuracy or MAE, and the extras as members of a JSON object. */

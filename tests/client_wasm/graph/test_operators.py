@@ -97,7 +97,7 @@ def test_invalid_labels_and_token_ids_are_rejected(engine, index):
     with pytest.raises(RejectedError, match="classes 0 to 2"):
         engine.run(loss_case("cross_entropy", np.ones((1, 3)), np.array([index])))
     case = example("lookup", 0).case("lookup")
-    with pytest.raises(RejectedError, match=r"token id or index .* is out of range"):
+    with pytest.raises(RejectedError, match="token id or index is out of range"):
         engine.run(
             replace(case, tensors={**case.tensors, "1": np.full_like(case.tensors["1"], index)})
         )

@@ -68,6 +68,23 @@ def refusal(folder, query, *settings):
 
 
 @pytest.mark.parametrize(
+    ("query", "level"), [(moments("age"), 1), (COX, 1), (LOGRANK, 2), (CONCORDANCE, 4)]
+)
+def test_a_query_needs_the_level_of_the_first_release_that_answered_it(clinic, query, level):
+    """STAT-096."""
+    refused = run_query(clinic, query, {"ROOST_PURPOSES": f"trees:9,statistics:{level - 1}"})
+    assert (refused.code, refused.outputs) == (REFUSED, {})
+    assert refused.stderr.endswith("[needs statistics]\n")
+    assert run_query(clinic, query, {"ROOST_PURPOSES": f"statistics:{level}"}).code == 0
+
+
+def test_statistics_do_not_cover_the_setup_of_trees(clinic):
+    """STAT-096."""
+    refused = run_query(clinic, {"op": "summary", "cells": 600}, {"ROOST_PURPOSES": "statistics:9"})
+    assert (refused.code, refused.stderr.endswith("[needs trees]\n")) == (REFUSED, True)
+
+
+@pytest.mark.parametrize(
     ("query", "allowed_by"),
     [
         ({"op": "discover", "cells": 4}, " ".join(ANALYSES)),

@@ -72,10 +72,7 @@ def test_a_sample_makes_the_same_model_in_the_command_and_the_sdk(fleet, roost):
         (("--table", "pears.csv", "--label", "kind"), "only one class of kind"),
         (("--table", "sample.csv", "--dataset", "study"), "use --model study"),
         (("--dataset", "study", "--label", "kind"), "--label needs --table"),
-        (
-            ("--dataset", "study", "--sum-of", 3, "--min-category-rows", 1),
-            "cannot be combined with --sum-of",
-        ),
+        (("--sum-of", 3), "--sum-of needs --dataset"),
     ],
 )
 def test_invalid_sample_or_option_is_rejected(roost, options, error):
@@ -131,21 +128,15 @@ def test_failed_private_model_init_suggests_a_public_sample(fleet, roost, tables
     assert mount not in connect(state=fleet.state.root).models()
 
 
-def test_non_private_request_can_include_rare_categories(fleet, roost):
-    give(fleet, "small", table(rows=4))
-    for name, options, inputs in (("common", (), 2), ("all", ("--min-category-rows", 1), 4)):
-        answer = roost("model", "init", "--dataset", "small", "--model", name, *options, *fleet.at)
-        assert ("does not use diagnosis" in answer.err) == (not options)
-        assert schema_of(fleet, name).sizes == (inputs, 2)
+def test_the_command_and_the_api_name_a_column_of_rare_categories(fleet, roost):
+    rows = (f"{n}.5,{'wxyz'[n % 4]},{['ill', 'well'][n % 2]}" for n in range(12))
+    give(fleet, "small", "\n".join(["age,diagnosis,outcome", *rows]))
+    answer = roost("model", "init", "--dataset", "small", "--model", "common", *fleet.at)
+    assert "does not use diagnosis" in answer.err
+    assert schema_of(fleet, "common").sizes == (1, 2)
     url = f"{fleet.ready['dashboard']}/api/v1/models"
     response = httpx.post(url, json={"name": "by-api", "data": "small"}, timeout=DEADLINE_S)
     assert "does not use diagnosis" in " ".join(response.json()["notes"])
-    httpx.post(
-        url, json={"name": "all-api", "data": "small", "min_category_rows": 1}, timeout=DEADLINE_S
-    )
-    models = connect(state=fleet.state.root).models
-    models.init_from_devices("small", name="all-sdk", min_category_rows=1)
-    assert schema_of(fleet, "all-api") == schema_of(fleet, "all-sdk") == schema_of(fleet, "all")
 
 
 def test_sdk_and_api_report_unprotected_statistics(fleet, roost, caplog):

@@ -96,13 +96,6 @@ class NewModel(BaseModel):
     data: Id | None = Field(
         default=None, description="instead of layers: build the model for this tabular dataset"
     )
-    min_category_rows: int | None = Field(
-        default=None,
-        ge=1,
-        le=1_000_000,
-        description="with `data`: minimum number of rows in a category for its name to leave "
-        "a device; default: 5",
-    )
     sum_of: int | None = Field(
         default=None,
         ge=1,
@@ -339,16 +332,13 @@ def _make_model(watch: LiveModelDep, new: NewModel) -> CreatedModel:
     model_type = find_model_type(new.architecture)
     with limit_concurrency_and_map_errors(), watch.sharing.wire() as connection:
         if new.data is not None and new.layers is None:
-            if new.sum_of is not None and new.min_category_rows is not None:
-                raise UsageError("`min_category_rows` cannot be combined with `sum_of`")
             if not model_type.is_fitted:
                 model_choice.check_masked_sum_size(new.sum_of)
             notes: list[str] = []
             survey = model_builder.QueryContext(connection, RESPONSE_TIMEOUT_S, notes.append)
             version = initial_model.publish_model_from_devices(
                 survey, new.name, new.data, None, architecture=new.architecture,
-                hidden=model_builder.HIDDEN_SIZES, min_category_rows=new.min_category_rows,
-                sum_of=new.sum_of,
+                hidden=model_builder.HIDDEN_SIZES, sum_of=new.sum_of,
             )  # fmt: skip
             return CreatedModel(**dict(version), notes=tuple(notes))
         if new.layers is None or new.data is not None:

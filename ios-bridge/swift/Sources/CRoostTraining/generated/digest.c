@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "f70c2c60f085bdcf0e1956f9058032d0a65a9e45d3748d15a8c0067c8393fe12";
+    return "2196e13c8e5230d867618c7814f5e12d27a95e9ce0e7966f2e49df8b687ff942";
 }

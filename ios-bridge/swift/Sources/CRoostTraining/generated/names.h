@@ -14,6 +14,7 @@
 #define add_noise roost_training_add_noise
 #define add_product roost_training_add_product
 #define add_sparse_entry roost_training_add_sparse_entry
+#define align_accuracy roost_training_align_accuracy
 #define all_finite roost_training_all_finite
 #define allocate roost_training_allocate
 #define allocate_gradients roost_training_allocate_gradients
@@ -75,7 +76,7 @@
 #define find_heading roost_training_find_heading
 #define find_input roost_training_find_input
 #define find_text roost_training_find_text
-#define find_unknown_class roost_training_find_unknown_class
+#define find_unknown_classes roost_training_find_unknown_classes
 #define finish_header roost_training_finish_header
 #define fit_gaussian roost_training_fit_gaussian
 #define fnv1a roost_training_fnv1a
@@ -142,6 +143,7 @@
 #define is_finite_tensor roost_training_is_finite_tensor
 #define is_held_out_by_hash roost_training_is_held_out_by_hash
 #define is_holdout_gap roost_training_is_holdout_gap
+#define is_limited_to_purposes roost_training_is_limited_to_purposes
 #define is_tree_file roost_training_is_tree_file
 #define is_utf8 roost_training_is_utf8
 #define json_element roost_training_json_element
@@ -164,6 +166,7 @@
 #define make_workspace roost_training_make_workspace
 #define match_categories roost_training_match_categories
 #define match_input roost_training_match_input
+#define measure_label_shares roost_training_measure_label_shares
 #define memoize_features roost_training_memoize_features
 #define most_unusual_input roost_training_most_unusual_input
 #define new_appendix_table roost_training_new_appendix_table
@@ -224,6 +227,7 @@
 #define reject_class roost_training_reject_class
 #define request_memory roost_training_request_memory
 #define require_label roost_training_require_label
+#define require_purpose roost_training_require_purpose
 #define require_table roost_training_require_table
 #define resolve_class_weights roost_training_resolve_class_weights
 #define resume_checkpoint roost_training_resume_checkpoint

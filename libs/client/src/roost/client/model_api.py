@@ -338,7 +338,6 @@ class Models:
         hidden: Sequence[int] = HIDDEN_SIZES,
         seed: int = 0,
         sum_of: int | None = None,
-        min_category_rows: int | None = None,
         arch: TableArchitecture = "mlp",
     ) -> ModelVersion:
         """Publish version 0 of a model for the devices' tables, like `roost model init --dataset`.
@@ -353,8 +352,6 @@ class Models:
             seed: The seed of the random weights.
             sum_of: Collect means and standard deviations only in a secure sum of at least this
                 many devices.
-            min_category_rows: Without `sum_of`, the fewest rows of a category whose name leaves a
-                device; None means 5.
             arch: `mlp`, or `trees` for gradient-boosted trees. They use a secure sum, unless there
                 are fewer than three devices and `sum_of` is 1 or 2.
 
@@ -364,10 +361,6 @@ class Models:
         """
         name = name or require_id("dataset", data)
         _check_new_model(name, hidden)
-        if min_category_rows is not None and (min_category_rows < 1 or sum_of is not None):
-            raise UsageError(
-                "min_category_rows must be at least 1, and cannot be combined with sum_of"
-            )
         with self._connect() as wire:
             return publish_model_from_devices(
                 QueryContext(wire, RESPONSE_TIMEOUT_S, log_notice),
@@ -378,7 +371,6 @@ class Models:
                 hidden=hidden,
                 seed=seed,
                 sum_of=sum_of,
-                min_category_rows=min_category_rows,
             )
 
     def push(self, path: str | Path, name: str = DEFAULT_MODEL_NAME) -> ModelVersion:

@@ -29,13 +29,8 @@ from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.rounds import Policy, round_options_to_fields
 from roost.client.state.queries import model_index, online_proplets
-from roost.client.tabular.device_queries import (
-    MIN_ROWS_VARIABLE,
-    SCHEMA_INPUT,
-    TableQuery,
-    find_incompatible_devices,
-    query_devices,
-)
+from roost.client.tabular.device_queries import SCHEMA_INPUT, TableQuery, find_incompatible_devices
+from roost.client.tabular.table_summaries import query_summaries
 from roost.client.version_selection import model_versions
 from roost.hierarchy.round_cancellation import cancel_closed_rounds
 from roost.hierarchy.update_acceptance import was_update_aggregated
@@ -204,19 +199,10 @@ class SiteRound:
         return Model(model.form, model.tensors, without_label(model.metadata))
 
     def _describe(self) -> dict[str, Any]:
-        """Return one combined ``table.json`` description of all local tables."""
-        threshold = self._upstream_env.get(MIN_ROWS_VARIABLE, "")
-        rows = int(threshold) if threshold.isdecimal() else None
+        """Return one combined summary of all local tables."""
         with self.roost.wire() as connection:
             names = online_proplets(connection, draining=False)
-            replies = query_devices(
-                connection,
-                TableQuery.DESCRIBE,
-                self._dataset,
-                names,
-                self._time_s,
-                min_category_rows=rows,
-            )
+            replies = query_summaries(connection, self._dataset, names, self._time_s)
         try:
             return combine_table_summaries(replies.answers)
         except TableError as error:
@@ -228,13 +214,15 @@ class SiteRound:
     def _check(self) -> dict[str, Any]:
         """Have the local devices check their tables. The site is compatible if any device is."""
         schema = (self.task.inputs / SCHEMA_INPUT).read_text(encoding="utf-8")
+        skipping: list[str] = []
         with self.roost.wire() as connection:
             names = online_proplets(connection, draining=False)
             reasons = find_incompatible_devices(
-                connection, TableQuery.CHECK, self._dataset, names, self._time_s, schema
-            )
+                connection, TableQuery.CHECK, self._dataset, names, self._time_s, schema,
+                on_skipped_rows=skipping.extend,
+            )  # fmt: skip
         if len(reasons) < len(names):
-            return {"v": 1, "fits": True, "reason": ""}
+            return {"v": 1, "fits": True, "reason": ""} | ({"skips_rows": True} if skipping else {})
         listed = (
             "; ".join(f"{name}: {reason}" for name, reason in reasons.items()) or "none is online"
         )

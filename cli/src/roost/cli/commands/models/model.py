@@ -102,7 +102,7 @@ from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES
 from roost.site.output_file import open_output_file, open_table_output
 from roost.tables import TableError
 from roost.tables.schemas.input_gaps import UnreadableRows
-from roost.tables.schemas.schema import MIN_CATEGORY_ROWS, schema_from_json
+from roost.tables.schemas.schema import schema_from_json
 from roost.wire.notes import NoteLike
 
 MIN_LAYERS, MAX_LAYERS = 2, 64
@@ -149,7 +149,7 @@ _new_model_option = click.option(
     sections={
         "Model": "--model --arch --layers --type --hidden --seed",
         **model_torch.SECTION,
-        "From the devices' tables": "--dataset --on --sum-of --min-category-rows",
+        "From the devices' tables": "--dataset --on --sum-of",
         "From a dictionary or a sample table": "--dictionary --midpoints --table --label "
         "--predict "
         "--leave-out --id --analysis-only --words --exact-words",
@@ -195,14 +195,6 @@ _new_model_option = click.option(
     help="With --dataset, collect means and standard deviations only through a secure sum over "
     "at least N devices. Only boosted trees accept 1 or 2, and get rounded values instead.",
 )
-@click.option(
-    "--min-category-rows",
-    type=click.IntRange(min=1),
-    metavar="N",
-    show_default=str(MIN_CATEGORY_ROWS),
-    help="With --dataset, use only the categories that at least N rows of a device have. The names "
-    "of rarer ones stay on the device.",
-)
 @on_option(
     "participants",
     "A,B,…",
@@ -233,7 +225,6 @@ def init(  # noqa: PLR0913 - an option each
     mount: str | None,
     table: Path | None,
     sum_of: int | None,
-    min_category_rows: int | None,
     participants: str | None,
     hidden: str,
     seed: int,
@@ -258,7 +249,7 @@ def init(  # noqa: PLR0913 - an option each
     if has_columns and arch == architecture:
         arch = None  # It selects the kind of table model, and needs no --layers.
     if reference is not None:
-        others = (arch, layers, table, sum_of, min_category_rows, conversion)
+        others = (arch, layers, table, sum_of, conversion)
         devices = merge_request_fields(None, {"participants": participants}).get("participants")
         return model_dictionary.init(
             call, reference, name, parse_hidden(hidden), seed, sample, others,
@@ -266,7 +257,7 @@ def init(  # noqa: PLR0913 - an option each
         )  # fmt: skip
     if midpoints:
         raise UsageError("--midpoints needs --dictionary")
-    _check_sources(table, mount, sum_of, min_category_rows, sample)
+    _check_sources(table, mount, sum_of, sample)
     if conversion:
         return model_torch.init(call, name, seed, **conversion)
     if table is not None:
@@ -301,7 +292,6 @@ def init(  # noqa: PLR0913 - an option each
                 hidden=parse_hidden(hidden),
                 seed=seed,
                 sum_of=sum_of,
-                min_category_rows=min_category_rows,
             )
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
@@ -330,11 +320,7 @@ def _check_type_options(
 
 
 def _check_sources(
-    table: Path | None,
-    mount: str | None,
-    sum_of: int | None,
-    min_category_rows: int | None,
-    sample: dict[str, Any],
+    table: Path | None, mount: str | None, sum_of: int | None, sample: dict[str, Any]
 ) -> None:
     """Reject `roost model init` options that do not apply to the chosen source of the model.
 
@@ -348,10 +334,8 @@ def _check_sources(
         )
     if table is None and (given := [name for name, value in sample.items() if value]):
         raise UsageError(f"--{given[0].replace('_', '-')} needs --table FILE")
-    if mount is None and (sum_of or min_category_rows):
-        raise UsageError("--sum-of and --min-category-rows need --dataset NAME")
-    if sum_of and min_category_rows:
-        raise UsageError("--min-category-rows cannot be combined with --sum-of; omit it")
+    if mount is None and sum_of:
+        raise UsageError("--sum-of needs --dataset NAME")
 
 
 @group.command("push")

@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
@@ -34,8 +34,7 @@ from roost.wire.json import InvalidJsonError, read_json
 
 SCHEMA_INPUT: Final = "schema"
 """The input that holds the model's schema."""
-MIN_ROWS_VARIABLE: Final = "MIN_CATEGORY_ROWS"
-"""The environment variable that changes which categories a plain summary treats as rare."""
+_WITHHELD_VARIABLE: Final = "REPORT_WITHHELD"
 _ANY_CLASS_VARIABLE: Final = "ANY_CLASS"
 _REFUSED: Final = "its owner's policy does not allow it to report its columns"
 _NO_SITES: Final = "it is a whole site, which cannot take part in a private request"
@@ -49,10 +48,7 @@ _ANNOUNCE_S: Final = 2.0
 
 
 class TableQuery(StrEnum):
-    """The kinds of query about a table, each an argument of the training guest.
-
-    Early guests know only `describe`, which sends every statistic. They reject the others.
-    """
+    """The kinds of query about a table, each an argument of the training guest."""
 
     DESCRIBE = "describe"
     COLUMNS = "columns"
@@ -83,12 +79,14 @@ class TableQueryReplies:
         problems: Why each of the other devices sent none.
         refused: The devices among those whose owner's policy forbids the query.
         failed_sites: The child sites among those whose task failed.
+        sites: The devices that are child sites.
     """
 
     answers: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     refused: set[str] = field(default_factory=set)
     failed_sites: set[str] = field(default_factory=set)
+    sites: set[str] = field(default_factory=set)
 
 
 def query_devices(
@@ -99,7 +97,6 @@ def query_devices(
     timeout_s: float,
     *,
     schema: str | None = None,
-    min_category_rows: int | None = None,
     evaluators: Container[str] = (),
     inputs: Sequence[str] = (),
 ) -> TableQueryReplies:
@@ -113,18 +110,16 @@ def query_devices(
         timeout_s: How long to wait for them. A device that has received the query also gets time
             to merge its collected rows.
         schema: For a fit check, the result of `schema_for_devices`.
-        min_category_rows: For `describe`, the fewest rows of a category whose name is sent; None
-            uses the guest's default.
         evaluators: For a fit check, the devices that do not train, so that any class fits.
         inputs: For `categories`, the only columns that a device reports.
     """
     cards = list_retained(wire, PRESENCE, Presence)
     sites = {card.proplet_id for card in cards if SITE_PROGRAM in card.programs}
-    replies = TableQueryReplies()
+    replies = TableQueryReplies(sites=sites)
     if query.is_private:
         replies.problems |= {name: _NO_SITES for name in devices if name in sites}
     if query.is_survey:  # The task would only fail on these devices.
-        forbidding = {card.proplet_id for card in cards if _forbids(card, mount, query)}
+        forbidding = {card.proplet_id for card in cards if _forbids_queries(card, mount)}
         replies.refused |= forbidding.intersection(devices)
         replies.problems |= dict.fromkeys(replies.refused, _REFUSED)
     asked = [name for name in dict.fromkeys(devices) if name not in replies.problems]
@@ -138,14 +133,15 @@ def query_devices(
     env = _environment(mount, timeout_s)
     if inputs:
         env["HYPERPARAMS"] = json.dumps({"dataset": mount, CATEGORIES_HYPERPARAM: [*inputs]})
-    if min_category_rows is not None:
-        env[MIN_ROWS_VARIABLE] = str(min_category_rows)
+    if query is TableQuery.DESCRIBE:
+        env[_WITHHELD_VARIABLE] = "1"
     for (topic, name), task_id in zip(topics.items(), tasks, strict=True):
+        image, argument = _choose_command(query, is_site=name in sites)
         request = TaskRequest(
             task_id=task_id,
             proplet=name,
-            image=_images(query),
-            args=(query.value,),
+            image=image,
+            args=(argument.value,),
             env={**env, _ANY_CLASS_VARIABLE: "1"} if name in evaluators else env,
             inputs=() if schema is None else (TaskInput(name=SCHEMA_INPUT, text=schema),),
             mounts=(f"{mount}?",),
@@ -193,15 +189,18 @@ def _with_merge_time(timeout_s: float) -> float:
     return timeout_s + min(_MERGE_S, _MERGE_TIMEOUTS * timeout_s)
 
 
-def _images(query: TableQuery) -> str:
-    """Return the guest images that may answer a table query."""
+def _choose_command(query: TableQuery, *, is_site: bool) -> tuple[str, TableQuery]:
+    """Return the images that may answer a table query, and their argument."""
     guests = " ".join(training_images())
-    return guests if query.is_private else f"{SITE_IMAGE} {guests}"
+    if query is TableQuery.DESCRIBE:
+        # Peer: 0.6.0, whose guest answers `describe` with exact statistics and every class.
+        return (SITE_IMAGE, query) if is_site else (guests, TableQuery.ROUNDED_COLUMNS)
+    return guests if query.is_private else f"{SITE_IMAGE} {guests}", query
 
 
-def _forbids(card: Presence, mount: str, query: TableQuery) -> bool:
-    """Return whether a device is known to allow none of the guests that answer a query."""
-    return all(card.may_read(mount, image) is False for image in _images(query).split(" "))
+def _forbids_queries(card: Presence, mount: str) -> bool:
+    """Return whether a device is known to allow no training guest."""
+    return all(card.may_read(mount, image) is False for image in training_images())
 
 
 def _environment(mount: str, timeout_s: float) -> dict[str, str]:
@@ -231,17 +230,19 @@ def find_incompatible_devices(
     schema: str,
     *,
     evaluators: Container[str] = (),
+    on_skipped_rows: Callable[[list[str]], object] | None = None,
 ) -> dict[str, str]:
     """Let each device compare its table with a schema, and return why some do not fit.
 
     A device that cannot be asked may still train, so it counts as fitting: one whose owner's policy
     forbids the check, and a child site of a release without it. The `evaluators` may have any
-    class, because an evaluation counts one that the model lacks as wrong.
+    class, because an evaluation counts one that the model lacks as wrong. `on_skipped_rows`
+    receives the devices that fit but have a rare class that the model lacks, if there are any.
     """
     forbidding = {
         card.proplet_id
         for card in list_retained(wire, PRESENCE, Presence)
-        if _forbids(card, mount, TableQuery.PRIVATE_CHECK) and SITE_PROGRAM not in card.programs
+        if _forbids_queries(card, mount) and SITE_PROGRAM not in card.programs
     }
     asked = [name for name in devices if name not in forbidding]
     replies = query_devices(
@@ -254,6 +255,10 @@ def find_incompatible_devices(
             reasons[name] = "its reply to the check cannot be read"
         elif answer["fits"] is not True:
             reasons[name] = f"it {answer.get('reason')}"
+    fitting = (name for name in asked if name in replies.answers and name not in reasons)
+    skipping = [name for name in fitting if replies.answers[name].get("skips_rows") is True]
+    if skipping and on_skipped_rows is not None:
+        on_skipped_rows(skipping)
     return {name: reasons[name] for name in devices if name in reasons}
 
 

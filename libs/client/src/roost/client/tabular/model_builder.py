@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from roost.client.errors import RoostError, UsageError
@@ -28,13 +29,14 @@ from roost.client.tabular.device_queries import (
     TableQuery,
     find_devices_without_mount,
     find_incompatible_devices,
-    query_devices,
 )
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.left_out import report_left_out
 from roost.client.tabular.schema_builder import SchemaBuilder
 from roost.client.tabular.table_disagreements import describe_zero_one
+from roost.client.tabular.table_summaries import query_summaries
+from roost.client.tabular.withheld_values import warn_of_skipped_rows
 from roost.client.trainable_models import check_guest_can_train
 from roost.modeling.default_hyperparams import RECIPE_KEY
 from roost.modeling.runtimes.registry import choose_runtime
@@ -80,7 +82,6 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     *,
     test_on: str | None = None,
     protection: PrivacyProtection = NO_PROTECTION,
-    min_category_rows: int | None = None,
     architecture: str = DEFAULT_ARCHITECTURE,
     is_for_recipe: bool = False,
     preview_schema: Callable[[Schema], Schema] = lambda schema: schema,
@@ -96,8 +97,6 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
         seed: The seed for the random weights.
         test_on: A device with a test set. The model gets its classes but none of its statistics.
         protection: The privacy protection of the request, which limits what devices send.
-        min_category_rows: Without protection, the fewest rows of a category whose name leaves a
-            device; None uses the default.
         architecture: The name of the model's type, which may ignore `hidden` and `seed`.
         is_for_recipe: See `model_from_schema`.
         preview_schema: See `Draft.preview_schema`.
@@ -112,7 +111,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     if not names:
         raise UsageError(_NOBODY_ONLINE)
     require_unused_name(survey.wire, name)
-    builder = SchemaBuilder(survey, name, mount, protection, min_category_rows, architecture)
+    builder = SchemaBuilder(survey, name, mount, protection, architecture)
     schema, fitting = builder.build(names, test_on)
     model_type = choose_runtime(architecture, schema).model_type
     has_noise = protection.has_noise and not model_type.is_fitted  # A fit only rounds statistics.
@@ -225,6 +224,7 @@ def check_tables(draft: Draft, mount: str) -> None:
         context.timeout_s,
         schema_for_devices(schema),
         evaluators=names if draft.request.measure_on else tests,
+        on_skipped_rows=partial(warn_of_skipped_rows, context.tell, schema.output.name),
     )
     if len(reasons) == len(names):
         details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
@@ -307,7 +307,7 @@ def query_table_summaries(
 ) -> tuple[dict[str, Mapping[str, Any]], dict[str, str]]:
     """Return each responding device's table summary, and why each other device sent none.
 
-    The summaries contain exact statistics in the clear. A site responds once for all its devices.
+    A summary has only facts about at least five people. A site responds once for all its devices.
 
     Args:
         wire: The broker connection.
@@ -315,7 +315,7 @@ def query_table_summaries(
         participants: The devices to query.
         timeout_s: How long to wait for them.
     """
-    replies = query_devices(wire, TableQuery.DESCRIBE, mount, participants, timeout_s)
+    replies = query_summaries(wire, mount, participants, timeout_s)
     return replies.answers, replies.problems
 
 

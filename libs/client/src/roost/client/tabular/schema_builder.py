@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from roost.client.errors import RoostError
@@ -24,6 +25,14 @@ from roost.client.tabular.device_queries import (
 from roost.client.tabular.left_out import report_left_out
 from roost.client.tabular.summed_summaries import find_uncommon_inputs, sum_table_summaries
 from roost.client.tabular.table_disagreements import describe_disagreements, describe_mixed_input
+from roost.client.tabular.table_summaries import query_summaries
+from roost.client.tabular.withheld_values import (
+    drop_rare_categories,
+    drop_unscaled_inputs,
+    find_unreported_columns,
+    reserve_unit_scale,
+    warn_of_skipped_rows,
+)
 from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
@@ -31,6 +40,7 @@ from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, TableError, add_label_classes, describe_schema_mismatch
 from roost.tables.schemas.column_statistics import (
     apply_summed_statistics,
+    find_empty_columns,
     find_zero_one_columns,
     numeric_columns,
     schema_for_devices,
@@ -59,8 +69,6 @@ class SchemaBuilder:
         model: The name of the new model.
         mount: The name of the data.
         protection: What the request asks for.
-        min_category_rows: For a plain request, the fewest rows of a category whose name leaves a
-            device; None uses the default.
         architecture: The kind of model, for the commands that notes suggest.
     """
 
@@ -68,7 +76,6 @@ class SchemaBuilder:
     model: str
     mount: str
     protection: PrivacyProtection
-    min_category_rows: int | None = None
     architecture: str = DEFAULT_ARCHITECTURE
 
     def build(self, participants: Sequence[str], test_on: str | None) -> tuple[Schema, list[str]]:
@@ -84,8 +91,7 @@ class SchemaBuilder:
             return self._merge(self._ask(TableQuery.DESCRIBE, participants), participants, test_on)
         if (sum_of := self.protection.sum_of) is not None:
             self._require_devices(participants, sum_of)
-            is_fitted = find_model_type(self.architecture).is_fitted
-            if is_fitted and self._answers_only_in_sums(participants):
+            if self._is_fitted and self._answers_only_in_sums(participants):
                 return self._build_from_sum(participants, test_on), [*participants]
         elif not self._can_sum(participants):
             return self._build_rounded(participants, test_on)
@@ -93,7 +99,7 @@ class SchemaBuilder:
         replies = self._ask(TableQuery.COLUMNS, participants)
         if sum_of is None and replies.answers and not self._can_sum([*replies.answers]):
             return self._build_rounded(participants, test_on)
-        schema, fitting = self._merge(replies, participants, test_on)
+        schema, fitting = self._merge(replies, participants, test_on, has_statistics=False)
         if sum_of is None and not self._can_sum(fitting):
             return self._build_rounded(fitting, test_on)
         self._require_devices(fitting, sum_of or MIN_SUM_DEVICES)
@@ -103,6 +109,10 @@ class SchemaBuilder:
     def _answers_only_in_sums(self, devices: Sequence[str]) -> bool:
         cards = list_retained(self.survey.wire, PRESENCE, Presence)
         return any(needs_secure_sum(c, self.mount) for c in cards if c.proplet_id in devices)
+
+    @property
+    def _is_fitted(self) -> bool:
+        return find_model_type(self.architecture).is_fitted
 
     def _find_outdated(self, devices: Collection[str]) -> set[str]:
         """Return the devices that may run a guest that cannot reconcile its table with a model."""
@@ -187,8 +197,10 @@ class SchemaBuilder:
         )
 
     def _ask(self, query: TableQuery, devices: Sequence[str]) -> TableQueryReplies:
-        wire, timeout_s, rows = self.survey.wire, self.survey.timeout_s, self.min_category_rows
-        replies = query_devices(wire, query, self.mount, devices, timeout_s, min_category_rows=rows)
+        wire, timeout_s = self.survey.wire, self.survey.timeout_s
+        if query is TableQuery.DESCRIBE:
+            return query_summaries(wire, self.mount, devices, timeout_s)
+        replies = query_devices(wire, query, self.mount, devices, timeout_s)
         if query is TableQuery.COLUMNS:
             replies.answers = {
                 name: _with_zero_statistics(table) for name, table in replies.answers.items()
@@ -196,7 +208,12 @@ class SchemaBuilder:
         return replies
 
     def _merge(
-        self, replies: TableQueryReplies, participants: Sequence[str], test_on: str | None
+        self,
+        replies: TableQueryReplies,
+        participants: Sequence[str],
+        test_on: str | None,
+        *,
+        has_statistics: bool = True,
     ) -> tuple[Schema, list[str]]:
         tables, tell = replies.answers, self.survey.tell
         if not tables:
@@ -213,14 +230,19 @@ class SchemaBuilder:
         fitting = [name for name in participants if name in reconciled.tables]
         for notice in describe_disagreements(reconciled, self.mount):
             NoticeReporter.of(tell).report(notice)
-        schema = self._without_rare(build_schema(reconciled), [*reconciled.tables.values()])
+        summaries = [*reconciled.tables.values()]
+        schema = self._without_rare(build_schema(reconciled), summaries)
+        if has_statistics:
+            schema = self._without_unscaled(schema, find_unreported_columns(summaries))
         if test_on not in participants and test_on in online_proplets(self.survey.wire):
             schema = self._with_test_classes(schema, str(test_on))
         if not self.protection.is_private:
-            return schema, fitting
+            schema = reserve_unit_scale(schema, summaries)
+            withholding = [name for name in fitting if tables[name]["output"].get("withheld")]
+            return schema, self._with_known_classes(schema, fitting, withholding)
         source = SchemaSource.ROUNDED if self.protection.has_noise else SchemaSource.SECURE_SUM
         schema = replace(schema, source=source)
-        return schema, self._with_known_classes(schema, fitting)
+        return schema, self._with_known_classes(schema, fitting, fitting)
 
     def _report_left_out(self, replies: TableQueryReplies, left_out: Mapping[str, str]) -> None:
         reasons = replies.problems | {name: f"it {why}" for name, why in left_out.items()}
@@ -229,29 +251,15 @@ class SchemaBuilder:
             self.survey.tell(f"to include devices whose owners forbid this, {self._use_sample}")
 
     def _without_rare(self, schema: Schema, tables: Sequence[Mapping[str, Any]]) -> Schema:
-        """Drop columns whose categories were all withheld as rare, and report what is missing."""
-        rows = self.min_category_rows or MIN_CATEGORY_ROWS
-        remedy = f"To include them, {self._use_sample}"
-        if not self.protection.is_private:
-            remedy = (
-                f"To include them, first run `roost model init --dataset {self.mount} --model NAME "
-                "--min-category-rows 1` (`min_category_rows` of `models.init_from_devices` or of "
-                "`POST /models`)"
-            )
-        rule = f"categories in fewer than {rows} rows stay on their device. {remedy}"
-        is_classifier = tables[0]["output"]["kind"] == "classes"
-        if self.protection.is_private and is_classifier and len(schema.output.classes) <= 1:
-            raise RoostError(f"{schema.output.name} has too few common classes to train on: {rule}")
-        dropped = [column.name for column in schema.inputs if not column.width]
-        if dropped and len(dropped) == len(schema.inputs):
-            raise RoostError(f"no column is left to train on: {rule}")
-        if dropped:
-            self.survey.tell(f"the model does not use {', '.join(dropped)}: {rule}")
-        withheld = {c["name"] for table in tables for c in table["inputs"] if c.get("withheld")}
-        inputs = tuple(column for column in schema.inputs if column.width)
-        if partial := [column.name for column in inputs if column.name in withheld]:
-            self.survey.tell(f"some values of {', '.join(partial)} may count as missing: {rule}")
-        return replace(schema, inputs=inputs)
+        # Without privacy options, a survey adds the second class once it is common.
+        least = 2 if self.protection.is_private else 1
+        tell, remedy = self.survey.tell, self._use_sample
+        return drop_rare_categories(schema, tables, tell, remedy, min_classes=least)
+
+    def _without_unscaled(self, schema: Schema, names: Collection[str]) -> Schema:
+        if self._is_fitted:  # Trees take raw values.
+            return schema
+        return drop_unscaled_inputs(schema, names, self.survey.tell, self._use_sample)
 
     def _with_test_classes(self, schema: Schema, device: str) -> Schema:
         query = TableQuery.COLUMNS if self.protection.is_private else TableQuery.DESCRIBE
@@ -268,17 +276,20 @@ class SchemaBuilder:
             )
         return schema
 
-    def _with_known_classes(self, schema: Schema, devices: list[str]) -> list[str]:
-        """Exclude devices that would skip too many rows because the schema lacks their classes."""
-        if not schema.output.classes:
+    def _with_known_classes(
+        self, schema: Schema, devices: list[str], unsure: list[str]
+    ) -> list[str]:
+        """Exclude the `unsure` devices that would skip too many rows for lack of their classes."""
+        if not (schema.output.classes and unsure):
             return devices
-        wire, timeout_s, request = (
+        reasons = find_incompatible_devices(
             self.survey.wire,
+            TableQuery.PRIVATE_CHECK if self.protection.is_private else TableQuery.CHECK,
+            self.mount,
+            unsure,
             self.survey.timeout_s,
             schema_for_devices(schema),
-        )
-        reasons = find_incompatible_devices(
-            wire, TableQuery.PRIVATE_CHECK, self.mount, devices, timeout_s, request
+            on_skipped_rows=partial(warn_of_skipped_rows, self.survey.tell, schema.output.name),
         )
         if len(reasons) == len(devices):
             listed = "; ".join(f"{name}: {why}" for name, why in reasons.items())
@@ -311,7 +322,8 @@ class SchemaBuilder:
             schema = apply_summed_statistics(schema, total)
         except (RoostError, TableError) as problem:
             raise RoostError(f"{problem}. To do without it, {self._use_sample}") from problem
-        return self._merge_flags(schema, tables, total, rounded)
+        empty = find_empty_columns(schema, total)
+        return self._without_unscaled(self._merge_flags(schema, tables, total, rounded), empty)
 
     def _merge_flags(
         self, schema: Schema, tables: _Tables, total: str, rounded: Collection[str]

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from roost.client.errors import UsageError
 from roost.client.model_choice import check_architecture
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.draft import QueryContext
@@ -23,7 +22,6 @@ def publish_model_from_devices(
     hidden: Sequence[int],
     seed: int = 0,
     sum_of: int | None = None,
-    min_category_rows: int | None = None,
 ) -> ModelVersion:
     """Build an MLP or boosted trees for the devices' tables; see `publish_tabular_model`.
 
@@ -32,16 +30,11 @@ def publish_model_from_devices(
     check_architecture(architecture)
     protection = PrivacyProtection.of({"sum_of": sum_of})
     if find_model_type(architecture).is_fitted:
-        if min_category_rows is not None:
-            raise UsageError(
-                "--min-category-rows cannot be combined with --arch trees; to include rare "
-                "categories, build the model with --table or --dictionary"
-            )
         names = participants or online_proplets(context.wire, draining=False)
         participants, _ = select_capable_devices(context, dataset, names)
         protection = setup_protection(choose_sum_size(context.wire, dataset, participants, sum_of))
     version, _ = publish_tabular_model(
         context, name, dataset, participants, hidden, seed,
-        protection=protection, min_category_rows=min_category_rows, architecture=architecture,
+        protection=protection, architecture=architecture,
     )  # fmt: skip
     return version

@@ -63,6 +63,15 @@ def apply_summed_statistics(schema: Schema, total: str) -> Schema:
     return replace(schema, inputs=inputs, output=_scaled(schema.output, scales))
 
 
+def find_empty_columns(schema: Schema, total: str) -> set[str]:
+    """Return the numeric columns to which no device contributed statistics.
+
+    Raises:
+        TableError: If the total is not the sum of the guest's output for this schema.
+    """
+    return {name for name, moments in _read_moments(schema, total).items() if moments.rows <= 0}
+
+
 def find_zero_one_columns(schema: Schema, total: str) -> set[str]:
     """Return the columns whose sum equals their sum of squares, as it does for only 0 and 1.
 

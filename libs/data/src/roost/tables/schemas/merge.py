@@ -122,6 +122,9 @@ def _merge_columns(columns: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     merged |= {key: sum(column[key] for column in columns) for key in ("sum", "squares", "count")}
     if any("spread" in column for column in columns):
         merged["spread"] = _spread(columns)[1]
+    evidence = [column.get("zero_one") for column in columns if column["count"]]
+    if evidence and None not in evidence:
+        merged["zero_one"] = all(evidence)
     return merged
 
 

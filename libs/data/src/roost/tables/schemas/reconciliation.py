@@ -101,7 +101,6 @@ class Reconciliation:
     not_binary: dict[str, list[str]] = field(default_factory=dict)
     gaps: list[ColumnGap] = field(default_factory=list)
     unused: dict[str, list[str]] = field(default_factory=dict)
-    # Stored: 0.5.0
     dropped: dict[str, list[str]] = field(default_factory=dict)
 
 
@@ -110,8 +109,8 @@ def reconcile_tables(tables: Mapping[str, Summary], outdated: Collection[str]) -
 
     Args:
         tables: The summary of each device; at least one.
-        outdated: The devices whose guest may need the model's exact headings and types. A column
-            that such a device could not read is left out everywhere.
+        outdated: The devices that need the model's exact headings and types, such as child sites.
+            A column that such a device could not read is left out everywhere.
     """
     headings = _choose_headings(tables, outdated)
     renamed = {device: _rename(table, headings) for device, table in tables.items()}
@@ -138,8 +137,8 @@ def reconcile_tables(tables: Mapping[str, Summary], outdated: Collection[str]) -
         del misfits[0]
     retry = reconcile_tables({d: tables[d] for d in fitting if d not in misfits}, outdated)
     reason = (
-        "has other headings or types than the others, and its training guest cannot adapt to them: "
-        "make the files alike and import them again"
+        "has other headings or types than the others, and a phone or a child site cannot adapt to "
+        "them: make the files alike and import them again"
     )
     retry.left_out |= result.left_out | dict.fromkeys(misfits, reason)
     return retry
@@ -278,7 +277,9 @@ def _weigh_binary(column: Summary, table: Summary) -> _BinaryEvidence:
         return _BinaryEvidence.REFUTED
     if not column["count"]:
         return _BinaryEvidence.NO_STATISTICS
-    if "rows" not in table:  # A private summary has no row count, and rounds its statistics.
+    if "zero_one" in column:
+        return _BinaryEvidence.CONFIRMED if column["zero_one"] is True else _BinaryEvidence.REFUTED
+    if "rows" not in table:  # Only a file's own description has a row count and exact statistics.
         fits = _fits_rounded_binary(column)
         return _BinaryEvidence.FITS_ROUNDED if fits else _BinaryEvidence.REFUTED
     tolerance = ZERO_ONE_TOLERANCE * column["count"]

@@ -8,15 +8,15 @@ from typing import Any, Final
 from roost.tables.diagnostics import TableError
 
 MIN_CATEGORY_ROWS: Final = 5
-"""The name of a category in fewer rows than this stays on its device (``table_schema.h``)."""
+"""A name or a statistic about fewer people than this stays on its device (``common.h``)."""
 _LINK_VERSION: Final = 2
 _EXPOSURE_FLAGS: Final = {"is_exposure": True, "required": True, "is_optional": False}
 
 
 class SchemaSource(StrEnum):
-    """Where the categories, means and scales of a schema come from, if not from plain summaries.
+    """Where a schema comes from, if not from the summaries of a request without privacy options.
 
-    Such a schema may lack classes that are rare on a device, whose rows are then skipped.
+    Devices may have classes that such a schema lacks, and are not surveyed for them.
     """
 
     PUBLIC = "public"
