@@ -24,7 +24,7 @@ def test_trust_approves_projects_until_it_ends(roost, device):
     assert (device.state(digest), device.store.entries()) == ("pending", {})
     history = roost("data", "history", "--json").json
     assert [(e["action"], e["note"]) for e in history if e["kind"] == "trust"] == [
-        ("trusted", "our own fleet"),
+        ("granted", "our own fleet"),
         ("withdrawn", None),
     ]
 

@@ -78,6 +78,6 @@ def _read(state_dir: Path) -> SiteTrust:
 def _describe(trust: SiteTrust) -> Settings:
     if trust.trusted is None:
         return {}
-    action = "trusted" if trust.trusted else "withdrawn"
+    action = "granted" if trust.trusted else "withdrawn"
     values = trust.model_dump(exclude={"at"}, exclude_defaults=True)
-    return {"site": Setting("trust", action, "the site", values, at=trust.at or None)}
+    return {"site": Setting("trust", action, "in the site", values, at=trust.at or None)}
