@@ -82,7 +82,8 @@ def weights(name):
 
 
 def train(name, options):
-    roost(f"model init --model {name} --dataset patients --hidden 2")
+    # A sample fixes the scales. Those from devices may differ between releases.
+    roost(f"model init --model {name} --table patients.csv --label died --hidden 2")
     roost(f"experiment start --id {name} --model {name} --dataset patients {EPOCH} {options}")
     return weights(name)
 
