@@ -9,6 +9,8 @@ import { wasi } from "@bjorn3/browser_wasi_shim";
 import { ReadOnlyFolder } from "../src/guest/filesystem.js";
 import { ReusableGuest } from "../src/guest/reused_memory.js";
 import { runGuest } from "../src/guest/run.js";
+import { Consents, withPurposes } from "../src/phone/consents.js";
+import { digestOf, readPurposes } from "../tools/guest_builds.js";
 
 const root = new URL("../../../", import.meta.url);
 const read = (path) => new Uint8Array(readFileSync(new URL(path, root)));
@@ -42,6 +44,20 @@ test("a reused memory gives the results and limits of a new one, and is zeroed (
     sizes.add(memory.buffer.byteLength);
   }
   assert.deepEqual([reasons, sizes.size, memory.buffer.byteLength > 20e6], [[null, null, "memory_limit", null], 1, true]);
+});
+
+test("Roost's guest trains without a question, but computes an AUC only with consent (PHONE-100)", async () => {
+  const consents = new Consents({ set: async () => {} }, readPurposes(), digestOf, () => {});
+  const run = async (hyperparams) => {
+    const { image, env } = trainer();
+    const { end } = await runGuest(trainer({ env: withPurposes({ ...env, HYPERPARAMS: hyperparams }, consents.admit(image, env).purposes) }), quiet);
+    consents.checkEnd(end);
+    return end.reason;
+  };
+  assert.deepEqual([await run("{}"), Object.keys(consents.terms.purposes)], [null, ["training"]]);
+  await assert.rejects(run('{"auc":true}'), { code: "needs_consent" });
+  await consents.decide("auc", true);
+  assert.equal(await run('{"auc":true}'), null);
 });
 
 test("a guest reads /in and /data, prints progress, and writes /out", async () => {
