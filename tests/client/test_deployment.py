@@ -122,7 +122,7 @@ def test_predict_on_a_file_or_dataframe_matches_the_cli(
 ) -> None:
     file = Path("berries.csv")
     file.write_text(
-        "weight;redness;kind\n0,9;0,1;pear\n1,1;0,2;pear\n0,2;0,9;apple\n0,3;0,8;apple\n"
+        "weight;redness;kind\n" + "0,9;0,1;pear\n1,1;0,2;pear\n0,2;0,9;apple\n0,3;0,8;apple\n" * 3
     )
     where = ["--label", "kind", "--on", PROPLETS[0], "--dataset", "berries"]
     assert roost("data", "import", file, *where, *running.at).code == 0

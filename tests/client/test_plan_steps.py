@@ -74,7 +74,7 @@ QUERIES = {
 }
 SUMMARY = {
     "inputs": [{"name": "x", "kind": "number", "count": 64, "sum": 64.0, "squares": 128.0}],
-    "output": {"name": "y", "kind": "classes", "classes": ["no", "yes"]},
+    "output": {"name": "y", "kind": "classes", "classes": ["no", "yes"], "withheld": False},
 }
 DICTIONARY = {
     "fields": [
@@ -285,6 +285,7 @@ def summed_tables(monkeypatch):
     monkeypatch.setattr(schema_builder, "sum_table_summaries", summaries)
     monkeypatch.setattr(schema_builder, "sum_column_statistics", Mock())
     monkeypatch.setattr(schema_builder, "apply_summed_statistics", lambda schema, _: schema)
+    monkeypatch.setattr(schema_builder, "find_empty_columns", lambda *_: set())
 
 
 @pytest.fixture(autouse=True)

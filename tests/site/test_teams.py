@@ -307,7 +307,7 @@ def test_teams_guide_commands_run_as_documented(
         PAGE.check("add", hub.run(*sh, f"exec 2>&1\n{blocks['add']}"))
         start(hub, blocks["up"], "Roost is up")
         line = re.findall(r"'roost-join://\S+'", hub.run(*sh, blocks["invite"]))[0]
-        Path("t.csv").write_text("a,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")
+        Path("t.csv").write_text("a,kind\n" + "0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n" * 3)
         attic.run(*sh, "roost data import t.csv --label kind --dataset fruit --data-dir attic/data")
         join = blocks["join"].replace("'roost-join://…'", f"{line} --dir attic")
         start(attic, join, "broker.connected")

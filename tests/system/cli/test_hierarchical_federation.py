@@ -256,11 +256,11 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
         fewer: dict[str, Any] = {"model_type": "I8", "update_type": "I8"}
         assert outcome(above, "r-site-4", {"epochs": 1}, **fewer).verdicts == {"north": "accepted"}
 
-        Path("t.csv").write_text("x,y\n1,a\n2,b\n3,a\n4,b\n5,a\n")
+        Path("t.csv").write_text("x,y\n" + "1,a\n2,b\n3,a\n4,b\n5,a\n" * 3)
         give = ("--label", "y", "--dataset", "t", "--on", "proplet-1", "--state", state.root)
         assert roost("data", "import", "t.csv", *give).code == 0
         table = roost("experiment", "start", "--dataset", "t", "--rounds", 1, *running.at)
-        assert "from 1 update over 5 samples" in table.out, table
+        assert "from 1 update over 15 samples" in table.out, table
         assert '"classes":["a","b"]' in above.models.pull(name="t").model.metadata["schema"]
         tables_stay_at_the_site(above, roost, running, give)
 
@@ -279,7 +279,7 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
 def tables_stay_at_the_site(above, roost, running, give):
     """The site's devices check the fit themselves, and keep their rare categories."""
     again = ("experiment", "start", "--dataset", "t", "--rounds", 1, *running.at)
-    assert "from 1 update over 5 samples" in roost(*again).out
+    assert "from 1 update over 15 samples" in roost(*again).out
     Path("t.csv").write_text("colour,y\nmauve,a\n" + "red,a\nblue,b\n" * 5)
     assert roost("data", "import", "t.csv", *give, "--replace").code == 0
     assert "proplet-1: it has no column x; it has colour" in roost(*again).err

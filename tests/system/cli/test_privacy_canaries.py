@@ -158,7 +158,6 @@ def test_no_canary_leaves_a_device(fleet, roost, mode):
     assert "each device sends in the clear the names" in answer.err
     assert "the server still sees" in answer.err
     assert "in the model, without noise" in answer.err
-    assert "rare categories too" not in answer.err
     schema = schema_of(fleet, mode)
     assert (schema.inputs[0].words, schema.output.classes) == (
         ("asthma", "zoster"),
@@ -201,12 +200,14 @@ def test_data_under_a_policy_trains_from_a_public_sample(fleet, roost, rule):
     assert study.leaks(traffic, study.mount) == {}
 
 
-def test_canary_search_detects_leaks_of_a_non_private_request(fleet, roost):
+def test_no_canary_leaves_a_device_without_privacy_options(fleet, roost):
+    """TABLE-015, TABLE-095. The search does find the canaries in a device's own description."""
     study = Study(fleet, "plain")
     answer, traffic = study.train(roost)
-    leaked = set().union(*study.leaks(traffic, "plain").values())
-    first_row = study.rows["proplet-1"][0].split(",")
-    assert {first_row[3], study.summaries["proplet-1"]["inputs"][0]["sum"]} <= leaked
-    assert first_row[2] not in leaked
+    assert study.leaks(traffic, "plain") == {}
+    own = study.summaries["proplet-1"]
+    canaries = {*study.rows["proplet-1"][0].split(",")[2:], own["inputs"][0]["sum"]}
+    assert canaries <= study.canaries_in(json.dumps(own).encode())
+    assert "warning: a class of outcome is left out of the model" in answer.err
     assert "some values of diagnosis may count as missing" in answer.err
     assert "the server still sees" not in answer.err

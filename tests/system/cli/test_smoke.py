@@ -141,7 +141,8 @@ def test_sum_only_policy_is_enforced_and_egress_is_logged(site: Site, roost: Roo
 def test_model_trained_on_an_imported_table_predicts_its_labels(
     site: Site, roost: Roost, tmp_path: Path
 ) -> None:
-    (tmp_path / "attic.csv").write_text(FRUIT)
+    header, rows = FRUIT.split("\n", 1)
+    (tmp_path / "attic.csv").write_text(f"{header}\n{rows * 3}")  # A class needs five rows.
     fruit = ["--label", "kind", "--on", "proplet-1", "--dataset", "fruit"]
     imported = roost("data", "import", "attic.csv", *fruit, *site.at)
     assert imported.code == 0, imported
@@ -151,10 +152,10 @@ def test_model_trained_on_an_imported_table_predicts_its_labels(
     assert learned.code == 0, learned
     answered = roost("model", "predict", "attic.csv", "--model", "fruit", *site.at)
     assert answered.code == 0, answered
-    assert re.findall(r"(pear|apple),(pear|apple),", answered.out) == [
-        *[("pear", "pear")] * 2,
-        *[("apple", "apple")] * 2,
-    ]
+    assert (
+        re.findall(r"(pear|apple),(pear|apple),", answered.out)
+        == [*[("pear", "pear")] * 2, *[("apple", "apple")] * 2] * 3
+    )
 
 
 def test_rest_request_starts_a_round(site: Site, roost: Roost) -> None:

@@ -16,8 +16,9 @@ from tests.support.cli import CommandResult, Roost, RunningRoost
 
 pytestmark = pytest.mark.system
 
-ATTIC = "weight,redness,kind\n0.9,0.1,pear\n1.0,0.2,pear\n0.2,0.9,apple\n0.3,0.8,apple\n"
-CELLAR = "redness;weight;kind\n0,1;0,8;pear\n0,9;0,3;apple\n1,0;0,1;apple\n"
+# A device names a class only if five rows have it.
+ATTIC = "weight,redness,kind\n" + "0.9,0.1,pear\n1.0,0.2,pear\n0.2,0.9,apple\n0.3,0.8,apple\n" * 3
+CELLAR = "redness;weight;kind\n" + "0,1;0,8;pear\n0,9;0,3;apple\n1,0;0,1;apple\n" * 5
 QUICK = '{"epochs": 8, "batch_size": 2}'
 
 
@@ -45,7 +46,7 @@ def test_tables_with_different_column_order_and_delimiter_train_and_predict(
     give(running, roost, "fruit", ATTIC, CELLAR)
     answer = learn(running, roost, "fruit")
     assert answer.code == 0, answer.err
-    assert "from 2 updates over 7 samples" in answer.out
+    assert "from 2 updates over 27 samples" in answer.out
     for number, text in ((1, ATTIC), (2, CELLAR)):
         said = roost("model", "predict", f"fruit-{number}.csv", "--model", "fruit", *running.at)
         header, *rows = said.out.splitlines()
@@ -72,7 +73,7 @@ def test_unused_columns_and_different_magnitudes_are_reported(
     answer = learn(running, roost, "apart-units")
     assert answer.code == 0, answer.err
     assert "too few devices have them: 'Size' (proplet-2)." in answer.err
-    assert "devices: 'weight' (about 31 on proplet-2, 3.1 on proplet-1)." in answer.err
+    assert "devices: 'weight' (about 28.8 on proplet-2, 3.61 on proplet-1)." in answer.err
 
 
 def test_rollback_redirects_a_scheduled_experiment(running: RunningRoost, roost: Roost) -> None:
@@ -92,24 +93,24 @@ def test_evaluation_device_is_excluded_from_training(running: RunningRoost, roos
         order = ["--dataset", "tested", "--rounds", 1, "--test-on", "proplet-2"]
         answer = roost("experiment", "start", *order, *running.at)
         assert answer.code == 0, answer.err
-        assert "from 1 update over 4 samples" in answer.out
-        assert "on 3 samples of proplet-2" in answer.out
+        assert "from 1 update over 12 samples" in answer.out
+        assert "on 15 samples of proplet-2" in answer.out
 
 
 def test_evaluation_data_adds_classes_but_does_not_affect_scaling(
     running: RunningRoost, roost: Roost
 ) -> None:
-    strange = "redness,weight,kind\n900,700,pear\n800,500,plum\n"
+    strange = "redness,weight,kind\n" + "900,700,pear\n800,500,plum\n" * 5
     give(running, roost, "apart", ATTIC, strange)
     options = ["--dataset", "apart", "--rounds", 1, "--test-on", "proplet-2"]
     answer = roost("experiment", "start", *options, *running.at)
     assert answer.code == 0, answer.err
-    assert "on 2 samples of proplet-2" in answer.out
+    assert "on 10 samples of proplet-2" in answer.out
     with BrokerConnection.connect(resolve_broker_url(None, running.state.root)) as wire:
         model = parse_model(wire.fetch("fl/models/apart_v0", 30.0))
     schema = schema_from_json(model.metadata["schema"])
     assert schema.output.classes == ("apple", "pear", "plum")
-    assert [each.mean for each in schema.inputs] == pytest.approx([0.5, 0.6])
+    assert [each.mean for each in schema.inputs] == [0.5, 0.5]
 
 
 def test_device_with_mismatched_columns_is_excluded_and_named(
@@ -119,7 +120,7 @@ def test_device_with_mismatched_columns_is_excluded_and_named(
     answer = learn(running, roost, "typo")
     assert answer.code == 0, answer.err
     assert "warning: proplet-2 is left out: it has no column redness, weight; it has" in answer.err
-    assert "from 1 update over 4 samples" in answer.out
+    assert "from 1 update over 12 samples" in answer.out
     again = learn(running, roost, "typo")
     assert again.code == 0, again.err
     assert "warning: proplet-2 is left out: it has no column redness, weight; it has" in again.err
@@ -135,7 +136,7 @@ def test_device_that_withholds_its_schema_can_train_an_existing_model(
     assert allowed.code == 0, allowed.err
     answer = learn(running, roost, "quiet")
     assert answer.code == 0, answer.err
-    assert "from 2 updates over 7 samples" in answer.out
+    assert "from 2 updates over 27 samples" in answer.out
 
 
 def test_model_without_a_schema_rejects_a_different_column_order(
