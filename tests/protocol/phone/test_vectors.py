@@ -101,7 +101,7 @@ def test_only_preferred_and_eligible_allow_new_work() -> None:
 
 
 def test_javascript_passes_the_same_vectors() -> None:
-    """PHONE-002, PHONE-028."""
+    """PHONE-002, PHONE-028, PHONE-105."""
     node = shutil.which("node")
     if node is None:
         pytest.skip("SKIPPED LOUDLY: node is not installed, the page's vectors were not run")
