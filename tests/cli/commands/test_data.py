@@ -138,7 +138,8 @@ def test_existing_data_is_overwritten_only_with_replace(
     at = ["--state", state.root]
     args = ["data", "import", file, "--label", "y", "--on", "proplet-1", *at]
     first = roost(*args)
-    assert (first.code, first.err) == (0, "")
+    [note] = first.err.splitlines()
+    assert (first.code, "this device trusts its site" in note) == (0, True)
     for again in (args, ["data", "digits", "--proplets", 2, *at]):
         answer = roost(*again)
         assert answer.code == 2
