@@ -22,8 +22,8 @@ from tests.upgrade.test_commands import read_record
 SKIPPED = ("tests", "CHANGELOG.md", "benchmarks/*.py", "*/assets/*", "*.lock", "*lock.json")
 #: Words that follow `roost` in prose, or in a name such as that of a database session.
 NOT_COMMANDS = {
-    "command", "cookie", "heartbeat", "is", "login", "or", "package", "page", "project", "readings",
-    "roost-board", "simulator", "standby", "unwritable", "web",
+    "command", "consent", "cookie", "heartbeat", "is", "login", "or", "package", "page", "project",
+    "readings", "roost-board", "simulator", "standby", "unwritable", "web",
 }  # fmt: skip
 #: The page that lists the guesses, such as `roost devices`.
 GUESSES_PAGE = "docs/reference/cli.md"

@@ -179,6 +179,21 @@ def test_printed_run_command_works_with_spaces_in_the_path(
     assert {"ROOST_DATA_DIR", "ROOST_CA_FILE"} <= set(ran.stdout.split())
 
 
+def test_trust_given_at_enrollment_ends_with_another_site(
+    roost: Roost, folder: BrokerFolder, serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """OWNER-061."""
+    monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
+    serve(folder)
+    line = str(invitation_url(folder, "attic"))
+    _, out, _ = roost("device", "join", line, "--trust-site", "--dir", "board")
+    assert "You trust the site" in out
+    Path("board/proplet.env").unlink()
+    Path("board/ca.pem").write_text("")  # The device no longer knows the inviting site's CA.
+    _, out, _ = roost("device", "join", str(invitation_url(folder, "shed")), "--dir", "board")
+    assert "Everything else waits for your approval" in out
+
+
 def test_site_enrolls_upstream_with_only_the_site_program(
     folder: BrokerFolder, tmp_path: Path, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
