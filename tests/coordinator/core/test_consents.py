@@ -130,6 +130,15 @@ def test_an_own_guest_waits_for_the_owners_and_then_starts_by_itself(clinics, ti
     assert len(clinics.asked) == 1
 
 
+def test_the_wait_outlasts_a_restart(clinics):
+    """Until the presences have arrived, no device counts as ready (EXP-111)."""
+    clinics.submit().report("abc", "pending").restart()
+    clinics.connect()
+    clinics.index()
+    clinics.report("a", "approved").report("bc", "pending").advance_time(10)
+    assert (clinics.trainers, clinics.latest.waiting.ready) == ([], 1)
+
+
 def test_a_quorum_starts_without_an_owner_who_has_not_answered(clinics):
     """EXP-111."""
     clinics.submit(k_of_n=2).report("c", "pending").report("ab", "approved")
