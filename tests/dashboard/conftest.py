@@ -9,6 +9,7 @@ import httpx
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.requests.built_in_guests import list_training_digests
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.adapters.app import create_app
 from roost.dashboard.adapters.credentials import AccessTokens
@@ -36,7 +37,8 @@ class DashboardHarness:
     def __post_init__(self) -> None:
         """Connect it."""
         self.session = self.broker.session()
-        self.watch = LiveReadModel(self.session, lambda: self.time, ReadModel())
+        site = ReadModel(trainers=list_training_digests())
+        self.watch = LiveReadModel(self.session, lambda: self.time, site)
         names = None if self.tokens else {NAME}
         self.logins = LoginRegistry(self.logins_folder, lambda: self.time)
         self.app = create_app(

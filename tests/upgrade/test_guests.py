@@ -5,8 +5,9 @@ import hashlib
 import pytest
 from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import RoostError
-from roost.client.requests.built_in_guests import add_previous_guest, is_training_guest
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.defaults import default_image
+from roost.client.requests.previous_guest import add_previous_guest
 from roost.client.requests.validation import check_devices
 from roost.client_wasm import guest_path
 from roost.client_wasm.images import guest_files, training_images

@@ -2,8 +2,8 @@
 
 import pytest
 from roost.client.errors import RoostError
-from roost.client.requests.built_in_guests import add_previous_guest
 from roost.client.requests.defaults import default_image
+from roost.client.requests.previous_guest import add_previous_guest
 from roost.client.requests.validation import check_devices
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.task.presence import Presence

@@ -16,6 +16,7 @@ with server_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.upgrade_guard import is_supervised
     from roost.client.mqtt.connection import reply_topic_client_name
+    from roost.client.requests.built_in_guests import list_training_digests
     from roost.client.state.read_model import ReadModel
     from roost.dashboard.adapters.credentials import AccessTokens
     from roost.dashboard.adapters.http_server import (
@@ -51,7 +52,7 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
         context.session,
         # This dates rounds and tasks. Following a clock that is set back would evict new messages.
         lambda: max(context.clock(), time.time()),
-        ReadModel(),
+        ReadModel(trainers=list_training_digests()),
         settings.broker,
         reply_topic_client_name(settings.username, NAME),
     )

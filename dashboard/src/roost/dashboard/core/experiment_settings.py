@@ -7,7 +7,6 @@ from functools import lru_cache
 from typing import Any, Final
 
 from roost.client.formatting.quantities import shorten_digests
-from roost.client.requests.built_in_guests import is_current_guest, is_training_guest
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import ALL_EXPERIMENTS, EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
@@ -93,7 +92,8 @@ def differing_settings(site: ReadModel, experiment_id: str) -> dict[str, str]:
 
 
 def _requested_settings(site: ReadModel, experiment_id: str) -> Mapping[str, str]:
-    return _settings(site.retained[format_topic(EXPERIMENT_STATE, experiment_id)].payload)
+    state = site.retained[format_topic(EXPERIMENT_STATE, experiment_id)].payload
+    return _settings(state, site.trainers)
 
 
 def _majority_settings(site: ReadModel) -> Mapping[str, str | None]:
@@ -120,7 +120,7 @@ def _compute_majority(site: ReadModel) -> Mapping[str, str | None]:
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
-def _settings(state: bytes) -> Mapping[str, str]:
+def _settings(state: bytes, trainers: tuple[str, ...]) -> Mapping[str, str]:
     order = ExperimentState.model_validate_json(state).order or {}
     fields = sorted(
         _flatten(order),
@@ -129,7 +129,11 @@ def _settings(state: bytes) -> Mapping[str, str]:
     labelled: dict[str, str] = {}
     for name, value in fields:
         label = _LABELS.get(name) or name.rpartition(".")[2].replace("_", " ").capitalize()
-        labelled[name if label in labelled else label] = _format_setting(name, value, order)
+        labelled[name if label in labelled else label] = (
+            _describe_program(value, trainers)
+            if name == "task_wasm_image"
+            else _format_setting(name, value, order)
+        )
     return labelled
 
 
@@ -164,14 +168,14 @@ def _format_setting(name: str, value: Any, order: Mapping[str, Any]) -> str:
     return (isinstance(value, str | bool) and _VALUE_TEXTS.get((name, value))) or _text(value)
 
 
-def _describe_program(images: str) -> str:
+def _describe_program(images: str, trainers: tuple[str, ...]) -> str:
     """Name a request's preferred image. The others are fallbacks, which depend on the devices."""
     preferred = images.partition(" ")[0]
     if preferred.startswith("blob:"):
         blob = preferred.rpartition("/")[2]
-        if is_current_guest(preferred):
+        if blob in trainers[:1]:
             return _BUILT_IN
-        if is_training_guest(preferred):  # It can train differently.
+        if blob in trainers:  # It can train differently.
             return f"{_BUILT_IN} of an earlier release ({blob[:_DIGEST_DIGITS]})"
         return f"{_UPLOADED} {blob[:_DIGEST_DIGITS]}"
     if digest := project_digest(preferred):
@@ -190,7 +194,6 @@ _FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "participants": _devices,
     "reserve": _devices,
     "among": _devices,
-    "task_wasm_image": _describe_program,
 }
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
-from roost.client.requests.built_in_guests import add_previous_guest, is_training_guest
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.differential_privacy import (
     check_dp_hyperparams,
     count_rows,
@@ -22,6 +22,7 @@ from roost.client.requests.model_defaults import apply_model_defaults
 from roost.client.requests.model_fit import find_base_version, find_fit_problems
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
+from roost.client.requests.previous_guest import add_previous_guest
 from roost.client.requests.privacy_notices import report_disclosures, report_lost_guarantee
 from roost.client.requests.readiness_rule import restore_device_selector
 from roost.client.requests.recipe import apply_recipe

@@ -160,16 +160,25 @@ class ReadModel:
 
     Attributes:
         time: The time of the latest `apply` or `expire`, in Unix seconds.
+        trainers: The digests of the built-in training guests, with this release's first.
     """
 
-    def __init__(self, kept_s: float = RETENTION_S, *, keeps_read: bool = False) -> None:
+    def __init__(
+        self,
+        kept_s: float = RETENTION_S,
+        *,
+        keeps_read: bool = False,
+        trainers: tuple[str, ...] = (),
+    ) -> None:
         """Create an empty read model.
 
         Args:
             kept_s: How long the broker retains rounds and experiments after they end.
             keeps_read: Whether to cache decoded messages, for callers that display all of them.
+            trainers: The value of that attribute, for callers that name an experiment's program.
         """
         self.time = 0.0
+        self.trainers = trainers
         self._retention_s = kept_s
         self._retained: dict[str, RetainedMessage] = {}
         self._summaries = {kind: SortedSummaries() for kind in EntityKind}

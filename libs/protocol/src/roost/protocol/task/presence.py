@@ -13,7 +13,15 @@ from roost.protocol.task.owner_policy import ANY_PROGRAM, MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus, project_digest
 from roost.protocol.task.protocol_versions import TRANSFER
-from roost.protocol.task.runtimes import HEALTH, INT32_SUMS, PROGRAM_SCHEME, SERVICES, SHARES, SUMS
+from roost.protocol.task.runtimes import (
+    CONSENTS,
+    HEALTH,
+    INT32_SUMS,
+    PROGRAM_SCHEME,
+    SERVICES,
+    SHARES,
+    SUMS,
+)
 from roost.protocol.task.services.health import Health
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import MAX_SAFE_INT, Count, Message, MessagePart
@@ -435,6 +443,11 @@ class Presence(Message):
     def supports_health_checks(self) -> bool:
         """Whether the proplet can run health checks on services."""
         return HEALTH in self.runtimes
+
+    @property
+    def takes_consent_requests(self) -> bool:
+        """Whether the proplet's owner can be asked. One who trusts the site never is."""
+        return CONSENTS in self.runtimes and not self.trusts_site
 
     @property
     def unfinished(self) -> tuple[str, ...]:

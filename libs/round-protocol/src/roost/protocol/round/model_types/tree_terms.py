@@ -6,7 +6,6 @@ Devices enforce their terms themselves. These checks only fail early, and explai
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
-from roost.protocol.round.planning.consents import TREES, takes_consent_requests
 from roost.protocol.task.owner_policy import MountPolicy, partner_name
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
@@ -82,7 +81,10 @@ def _consent_objections(
         yield "it is a phone, or announces no secure sums of type int32; leave it out with --on"
     if dataset in presence.budgets:
         yield f"{dataset!r} has a privacy budget, and histograms have no noise; train an MLP"
-    if takes_consent_requests(presence) and presence.allows_purpose(dataset, TREES) is not None:
+    if (
+        presence.takes_consent_requests
+        and presence.allows_purpose(dataset, TREES_ANALYSIS) is not None
+    ):
         return
     policies = presence.policies_for(dataset, statistics_image)
     is_named = any(TREES_ANALYSIS in (_names(p.settings or {}, "analyses") or ()) for p in policies)

@@ -23,7 +23,7 @@ from roost.protocol.round.planning.approvals import (
 from roost.protocol.task.consent import DIGEST_SCHEME, ConsentRequest, ConsentState, ConsentStatus
 from roost.protocol.task.owner_policy import MIN_COUNT_SETTING
 from roost.protocol.task.presence import ANY_READER, Presence, PresenceStatus, image_reader_id
-from roost.protocol.task.runtimes import CONSENTS, PROGRAM_SCHEME, can_run_image
+from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.purposes import PurposeCatalog
 
@@ -119,11 +119,6 @@ def build_statistics_need(dataset: str, images: str, settings: Mapping[str, Any]
     return Need(request, tuple(images.split(" ")))
 
 
-def takes_consent_requests(device: Presence) -> bool:
-    """Return whether a device's owner can be asked. One who trusts the site never is."""
-    return CONSENTS in device.runtimes and not device.trusts_site
-
-
 def assess_consent(device: Presence, needs: Iterable[Need]) -> Approval:
     """Return a device's progress with the need that is furthest from being met.
 
@@ -196,7 +191,7 @@ def _is_resolved_and_allowed(
 
 
 def _assess_unasked(device: Presence) -> Approval:
-    if not takes_consent_requests(device):
+    if not device.takes_consent_requests:
         return UNASKABLE
     return OFFLINE if device.status is not PresenceStatus.ONLINE else RECEIVING
 
