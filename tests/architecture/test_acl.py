@@ -173,7 +173,7 @@ MAY_WRITE = {
 }
 MAY_READ = {
     "manager": named_by_table({"manager", "anyone", "observer"}, write=False)
-    | {"fl/rounds/start", "fl/rounds/evaluate", "meters/north/check",
+    | {"fl/rounds/start", "fl/rounds/evaluate", "fl/consents/start", "meters/north/check",
        "fl/models/production/global_model",
        "proplets/manager-fwd/tasks/r1:p1/report", "proplets/manager/presence",
        "blobs/manager/" + "a" * 64 + "/0", "services/manager/log-level",

@@ -80,7 +80,7 @@ def launched(topic: str, message: dict[str, Any]) -> tuple[str, list[tuple[str, 
     """Return the digest of a message, and what the manager published because of it."""
     world: World = make_world(*FILES)
     for proplet in PROPLETS:
-        world.presence(proplet, runtimes=["wasm", "sums", "sums-int32"])
+        world.presence(proplet, runtimes=["wasm", "sums", "sums-int32", "consents"])
     payload = json.dumps(message).encode()
     world.receive(topic, payload)
     return sha256(payload).hexdigest(), [(each.topic, each.payload) for each in world.take()]

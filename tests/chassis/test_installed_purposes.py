@@ -1,7 +1,14 @@
 """The catalog of purposes that this release ships."""
 
 from roost.chassis.installed_purposes import load_purposes
-from roost.client_wasm import AUC, STATISTICS, TRAINING, TREES, guest_digest, stats_guest_digest
+from roost.client_wasm import (
+    AUC,
+    STATISTICS,
+    TRAINING,
+    TREES_PURPOSE,
+    guest_digest,
+    stats_guest_digest,
+)
 
 
 def test_the_catalog_names_the_installed_guests():
@@ -10,7 +17,7 @@ def test_the_catalog_names_the_installed_guests():
         TRAINING: guest_digest(),
         AUC: guest_digest(),
         STATISTICS: stats_guest_digest(),
-        TREES: stats_guest_digest(),
+        TREES_PURPOSE: stats_guest_digest(),
     }
     for purpose in load_purposes():
         assert max(purpose.released.values()) <= purpose.level

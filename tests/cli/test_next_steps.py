@@ -140,7 +140,7 @@ def test_wait_is_reported_once_for_each_step_and_each_fault() -> None:
             rounds=1,
             rounds_completed=0,
             message=str(devices),
-            waiting=Waiting(reason=reason, devices=devices, project="study"),
+            waiting=Waiting(reason=reason, devices=devices, project="study", needed=2),
         )
         assert has_wait_news(before, state) is expected, devices
         before = state

@@ -103,7 +103,7 @@ def test_training_task_has_the_documented_env_inputs_and_outputs(
     hyperparams: dict[str, object] | None, text: str, mount: str
 ) -> None:
     """ROUND-008."""
-    rule, measuring = load(SPECS.parent / "workloads").files[0].launches
+    rule, measuring, _ = load(SPECS.parent / "workloads").files[0].launches
     start: dict[str, object] = {
         "round_id": "r-1", "model_uri": "fl/models/global_model_v0", "participants": ["p1", "p2"],
         "task_wasm_image": BLOB, "k_of_n": 2, "timeout_s": 30,
@@ -147,7 +147,7 @@ def test_training_task_has_the_documented_env_inputs_and_outputs(
 
 def test_guest_s_sets_a_time_limit_shorter_than_the_round() -> None:
     """A hung guest then fails long before an offline device times out (ROUND-008)."""
-    rule, _ = load(SPECS.parent / "workloads").files[0].launches
+    rule, *_ = load(SPECS.parent / "workloads").files[0].launches
     start = {
         "round_id": "r-1", "model_uri": "fl/models/global_model_v0", "participants": ["p1"],
         "task_wasm_image": BLOB, "k_of_n": 1, "timeout_s": 3600, "guest_s": 30,

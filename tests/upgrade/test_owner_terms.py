@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 from roost.chassis.installed_purposes import load_purposes
-from roost.client_wasm import AUC, STATISTICS, TRAINING, TREES
+from roost.client_wasm import AUC, STATISTICS, TRAINING, TREES_PURPOSE
 from roost.proplet.core.data_grants import read_grants
 from roost.proplet.core.effective_terms import TermsKind, effective_terms
 from roost.protocol.task.consent import ConsentRequest
@@ -84,7 +84,7 @@ def test_terms_of_the_last_release_need_no_renewal():
         "training": [TRAINING, AUC],
         "statistics": [STATISTICS],
         "limited": [STATISTICS],
-        "trees": [TRAINING, AUC, TREES],
+        "trees": [TRAINING, AUC, TREES_PURPOSE],
         "pinned": [],
     }
     for dataset, names in expected.items():
@@ -145,7 +145,7 @@ def test_a_rollback_reads_the_new_terms_and_opens_nothing(device, roost, run_las
         return readers
 
     before = read_in_last_release()
-    for subject in (TREES, AUC):
+    for subject in (TREES_PURPOSE, AUC):
         grant_consent(device, ConsentRequest(dataset="a", subject=subject))
     grant_consent(device, ConsentRequest(dataset="requesters", subject=STATISTICS, sum_of=3))
     for command in (

@@ -16,7 +16,7 @@ __all__ = [
     "AUC",
     "STATISTICS",
     "TRAINING",
-    "TREES",
+    "TREES_PURPOSE",
     "GuestDamagedError",
     "guest_digest",
     "guest_path",
@@ -30,7 +30,7 @@ ANALYSES = ("describe", "quantiles", "histogram", "crosstab", "corr", "glm", "km
 # The purposes in purposes.toml, for which a dataset's owner admits the guests.
 TRAINING = "training"
 STATISTICS = "statistics"
-TREES = "trees"
+TREES_PURPOSE = "trees"
 AUC = "auc"
 
 

@@ -8,7 +8,7 @@ from typing import Final
 from roost.chassis.installed_purposes import load_purposes
 from roost.cli.device import policy_descriptions as words
 from roost.cli.device.combined_terms import CombinedTerms
-from roost.client_wasm import STATISTICS, TRAINING, TREES
+from roost.client_wasm import STATISTICS, TRAINING, TREES_PURPOSE
 from roost.proplet.adapters.data.mounts import find_binding_mounts, find_mounts
 from roost.proplet.core.data_grants import (
     ANY,
@@ -154,11 +154,11 @@ def _describe_readers(
             name = "any program" if image == ANY else names.get(image, f"the program {subject}")
             yield image, ReaderTerms(name, subject, tuple(dict.fromkeys(describe_rules(binding))))
             continue
-        if subject == TREES and kind is not TermsKind.OWN:  # The approval alone binds them.
-            binding = [grant for grant in binding if grant.serves(TREES)]
+        if subject == TREES_PURPOSE and kind is not TermsKind.OWN:  # The approval alone binds them.
+            binding = [grant for grant in binding if grant.serves(TREES_PURPOSE)]
         own = [g if g.serves(subject) else replace(g, settings_json=None) for g in binding]
         rules = [f"what leaves: {purpose.leaves}", *describe_rules(own)]
-        if subject == TREES and any(grant.serves(STATISTICS) for grant in binding):
+        if subject == TREES_PURPOSE and any(grant.serves(STATISTICS) for grant in binding):
             rules.append("the columns and thresholds of statistics apply too")
         yield image, ReaderTerms(purpose.title, subject, tuple(dict.fromkeys(rules)))
 

@@ -16,7 +16,7 @@ from roost.cli.device.policy_descriptions import (
 )
 from roost.cli.options import CommandContext
 from roost.client.errors import UsageError
-from roost.client_wasm import AUC, TRAINING, TREES
+from roost.client_wasm import AUC, TRAINING, TREES_PURPOSE
 from roost.proplet.core.data_grants import ANY, DataAccessGrant
 from roost.proplet.core.effective_terms import TermsKind, has_own_terms
 from roost.protocol.task.consent import ConsentRequest
@@ -73,7 +73,7 @@ def allow_trees(
 
     def plan(_dataset: str, entries: Entries) -> Entries:
         if not (has_options or has_own_terms(entries, load_purposes())):
-            request = ConsentRequest(dataset=mount, subject=TREES, sum_of=MIN_SUM_DEVICES)
+            request = ConsentRequest(dataset=mount, subject=TREES_PURPOSE, sum_of=MIN_SUM_DEVICES)
             return add_consent(entries, request)
         own = drop_defaults(entries)
         conditions = _merge_conditions(mount, own, terms, partners)
@@ -86,9 +86,9 @@ def allow_trees(
         return [*with_trees, replace(conditions, images=images, topics=mount_rules.TRAINING_TOPICS)]
 
     is_new = mount_rules.edit_terms(rules_file, [mount], plan, partners=partners)
-    now, guest = read_terms(call, proplet, rules_file, mount), load_purposes()[TREES].guest
+    now, guest = read_terms(call, proplet, rules_file, mount), load_purposes()[TREES_PURPOSE].guest
     is_own = now.kind is TermsKind.OWN
-    binding = [g for g in now.grants if g.admits(guest) and (is_own or g.serves(TREES))]
+    binding = [g for g in now.grants if g.admits(guest) and (is_own or g.serves(TREES_PURPOSE))]
     after = CombinedTerms.of(binding)
     notes: list[NoteLike] = [] if after.partners else [NO_PARTNERS_WARNING]
     had_training = before.kind is TermsKind.OWN and TRAINING in before.purposes

@@ -35,7 +35,7 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, with_local_options
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client_wasm import ANALYSES, STATISTICS, TREES
+from roost.client_wasm import ANALYSES, STATISTICS, TREES_PURPOSE
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.proplet.core.effective_terms import has_own_terms
 from roost.protocol.task.owner_policy import partner_name
@@ -332,7 +332,7 @@ def _parse_analyses(values: Sequence[str]) -> list[str] | None:
     """
     names = split_names("--analyses", values)
     for name in names or ():
-        if name == TREES:
+        if name == TREES_PURPOSE:
             raise UsageError("trees have their own terms; run `roost data allow --trees`")
         if name not in ANALYSES:
             raise UsageError(f"unknown analysis {name!r:.80}; choose from {', '.join(ANALYSES)}")

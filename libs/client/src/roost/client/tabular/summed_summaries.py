@@ -7,7 +7,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.tabular.device_queries import sum_output
-from roost.client_wasm import TREES
+from roost.client_wasm import TREES_PURPOSE
 from roost.client_wasm.images import statistics_images
 from roost.client_wasm.stats_vectors import HEADER, decode_texts
 from roost.protocol.task.owner_policy import PURPOSE_VARIABLE
@@ -30,7 +30,7 @@ def sum_table_summaries(
         query = json.dumps({"v": 1, "data": mount, "op": "summary", "cells": cells})
         task = {
             "image": " ".join(statistics_images()),
-            "env": {PURPOSE_VARIABLE: TREES},
+            "env": {PURPOSE_VARIABLE: TREES_PURPOSE},
             "inputs": (TaskInput(name="query", text=query),),
             "mounts": (mount,),
             "limits": Limits(auto=True),

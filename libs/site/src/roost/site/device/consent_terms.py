@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import UsageError
-from roost.client_wasm import AUC, STATISTICS, TRAINING, TREES
+from roost.client_wasm import AUC, STATISTICS, TRAINING, TREES_PURPOSE
 from roost.proplet.core.data_grants import ANY, DataAccessGrant
 from roost.proplet.core.effective_terms import ALL_TOPICS, has_own_terms, purpose_entry
 from roost.protocol.task.consent import ConsentRequest
@@ -108,7 +108,7 @@ def _add_to_defaults(entries: Entries, request: ConsentRequest, purpose: Purpose
     earlier = [entry for entry in entries if purpose.name in purposes_of(entry)]
     others = [entry for entry in entries if entry not in earlier]
     entry = earlier[0] if earlier else purpose_entry(request.dataset, purpose)
-    if purpose.name == TREES and not earlier:
+    if purpose.name == TREES_PURPOSE and not earlier:
         entry = replace(entry, sum_of=MIN_SUM_DEVICES)
     if not _sum_size(request):
         entry = replace(entry, sum_of=None)
@@ -121,7 +121,7 @@ def _add_to_defaults(entries: Entries, request: ConsentRequest, purpose: Purpose
 
 def _add_to_own_terms(entries: Entries, request: ConsentRequest, purpose: Purpose) -> Entries:
     name, entry = purpose.name, purpose_entry(request.dataset, purpose)
-    if name == TREES:
+    if name == TREES_PURPOSE:
         earlier = [other for other in entries if is_trees_grant(other)]
         size = MIN_SUM_DEVICES if _sum_size(request) else None
         conditions = earlier[0] if earlier else _inherit(replace(entry, sum_of=size), entries)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.installed_purposes import load_purposes
-from roost.client_wasm import STATISTICS, TRAINING, TREES
+from roost.client_wasm import STATISTICS, TRAINING, TREES_PURPOSE
 from roost.proplet.core.data_grants import DataAccessGrant, GrantOrigin
 from roost.proplet.core.effective_terms import effective_terms, has_own_terms
 from roost.protocol.task.owner_policy import partner_name
@@ -36,7 +36,7 @@ def is_statistics_grant(entry: DataAccessGrant) -> bool:
 
 def is_trees_grant(entry: DataAccessGrant) -> bool:
     """Return whether an entry allows boosted trees, but no statistics."""
-    return purposes_of(entry).keys() & {TREES, STATISTICS} == {TREES}
+    return purposes_of(entry).keys() & {TREES_PURPOSE, STATISTICS} == {TREES_PURPOSE}
 
 
 def select_training_terms(entries: Entries) -> list[DataAccessGrant]:
@@ -124,10 +124,12 @@ def _without(part: DataAccessGrant, readers: Collection[str]) -> DataAccessGrant
     if not (levels := purposes_of(part)):
         return replace(part, images=part.images.difference(readers))
     settings = part.settings or {}
-    if TREES in levels and isinstance(analyses := settings.get("analyses"), list):
+    if TREES_PURPOSE in levels and isinstance(analyses := settings.get("analyses"), list):
         # The previous release's guest knows no purposes, and obeys only this list.
         kept = [
-            name for name in analyses if (TREES if name == TREES else STATISTICS) not in readers
+            name
+            for name in analyses
+            if (TREES_PURPOSE if name == TREES_PURPOSE else STATISTICS) not in readers
         ]
         part = with_settings(part, {**settings, "analyses": kept})
     return _with_purposes(part, {name: n for name, n in levels.items() if name not in readers})

@@ -5,7 +5,7 @@ from typing import Any
 
 from roost.chassis.installed_purposes import load_purposes
 from roost.client.errors import UsageError
-from roost.client_wasm import STATISTICS, TREES
+from roost.client_wasm import STATISTICS, TREES_PURPOSE
 from roost.proplet.core.data_grants import ANY, DataAccessGrant
 from roost.proplet.core.effective_terms import purpose_entry
 from roost.site.device.term_entries import (
@@ -43,9 +43,9 @@ def add_trees(dataset: str, entries: Entries, conditions: DataAccessGrant) -> li
             "nobody could fit trees or run statistics. `roost data policy` shows the lists; add "
             "the user with --requester in `roost stats allow` and `roost data allow --training`"
         )
-    entries = raise_levels(entries, [TREES])
-    entry = inherit_conditions(purpose_entry(dataset, load_purposes()[TREES]), [conditions])
-    settings = {"analyses": [TREES]} if statistics else entry.settings or {}
+    entries = raise_levels(entries, [TREES_PURPOSE])
+    entry = inherit_conditions(purpose_entry(dataset, load_purposes()[TREES_PURPOSE]), [conditions])
+    settings = {"analyses": [TREES_PURPOSE]} if statistics else entry.settings or {}
     for earlier in filter(is_trees_grant, entries):
         settings = earlier.settings or settings
     others = [other for other in entries if not is_trees_grant(other)]

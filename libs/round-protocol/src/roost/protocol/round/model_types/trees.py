@@ -75,7 +75,7 @@ class Trees(ModelType):
         Feature.SECURE_AGGREGATION: "It is the default. Asking for it also stops the survey of "
         "class and category names.",
         Feature.BUDGET: "The request is rejected, because histograms have no noise.",
-        Feature.ALLOWLIST: "The owner must run `roost data allow --trees`.",
+        Feature.ALLOWLIST: "The owner must approve the request, or run `roost data allow --trees`.",
         Feature.SITE: "Child sites are left out.",
         Feature.PHONE: "Phones are left out.",
     })  # fmt: skip

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from roost.protocol.round import messages
 from roost.protocol.round.messages import ExperimentStart, RoundPolicy, UpdateType
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.approvals import (
     OFFLINE,
     PENDING,
@@ -27,14 +27,21 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.purposes import PurposeCatalog
 
-TRAINING, STATISTICS, TREES, AUC = "training", "statistics", "trees", "auc"
+TRAINING: Final = "training"
+STATISTICS: Final = "statistics"
+TREES_PURPOSE: Final = "trees"
+AUC: Final = "auc"
 PER_DEVICE_SETTING: Final = "per_device"
 TASK_PREFIX: Final = "consent"
 """The start of the ids of the tasks that deliver requests for consent."""
 UNASKABLE: Final = Approval("unaskable", "its terms do not allow the request")
 """The state of a device that lacks consent, but takes no requests for it."""
 REFUSED_CODES: Final = frozenset({REJECTED.code, WITHDRAWN.code})
-_TITLES: Final = {TRAINING: "built-in training", TREES: "boosted trees", AUC: "AUC histograms"}
+_TITLES: Final = {
+    TRAINING: "built-in training",
+    TREES_PURPOSE: "boosted trees",
+    AUC: "AUC histograms",
+}
 _WORST_FIRST: Final = (WITHDRAWN, REJECTED, OFFLINE, RECEIVING, PENDING, UNASKABLE, READY)
 _RANKS: Final = {state.code: rank for rank, state in enumerate(_WORST_FIRST)}
 _DIGEST_DIGITS_SHOWN: Final = 12
@@ -106,8 +113,8 @@ def list_training_needs(
     if request.hyperparams.get(AUC) and any(need.request.is_purpose for need in needs):
         needs += _build_need(dataset, AUC, None if is_test else sum_of, images)
     is_trainer = not is_test or device in request.participants
-    if experiment is not None and experiment.architecture == messages.TREES and is_trainer:
-        needs += _build_need(dataset, TREES, sum_of, experiment.histogram_image or "")
+    if experiment is not None and find_model_type(experiment.architecture).is_fitted and is_trainer:
+        needs += _build_need(dataset, TREES_PURPOSE, sum_of, experiment.histogram_image or "")
     return needs
 
 
@@ -221,8 +228,8 @@ def _is_met(device: Presence, need: Need) -> bool:
 def _meets_conditions(device: Presence, need: Need) -> bool:
     request, dataset = need.request, need.request.dataset
     image = device.choose_image(dataset, " ".join(need.images))
-    if request.subject == TREES:
-        return device.min_sum_size(dataset, image, TREES) <= (request.sum_of or 0)
+    if request.subject == TREES_PURPOSE:
+        return device.min_sum_size(dataset, image, TREES_PURPOSE) <= (request.sum_of or 0)
     wanted = request.settings or {}
     policies = device.policies_for(dataset, image, request.subject) if wanted else ()
     return all(_allows_settings(policy.settings or {}, wanted) for policy in policies)
