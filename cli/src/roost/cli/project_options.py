@@ -30,7 +30,8 @@ def approval_timeout_option(*, expose_value: bool = False) -> Callable[[Command]
     )
 
 
-PROJECT_SECTION = {"Project folders": "--signing-key --approval-timeout"}
+APPROVAL_SECTION = {"Approval by device owners": "--approval-timeout"}
+PROJECT_SECTION = {"Project folders": "--signing-key", **APPROVAL_SECTION}
 project_options = combine_options(
     click.option(
         "--signing-key",

@@ -9,7 +9,7 @@ import click
 from roost.cli import success_messages
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.platform_guards import not_on_windows
-from roost.cli.project_options import approval_timeout_option
+from roost.cli.project_options import APPROVAL_SECTION, approval_timeout_option
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.options import TRAINING_SECTIONS, round_options
 from roost.cli.rounds.progress import (
@@ -58,7 +58,7 @@ def group() -> None:
     """Start, watch, list and verify single rounds."""
 
 
-@group.command("start", cls=SettingsCommand, sections=TRAINING_SECTIONS)
+@group.command("start", cls=SettingsCommand, sections={**TRAINING_SECTIONS, **APPROVAL_SECTION})
 @click.option(
     "--id", "round_id", show_default="generated", help="Round ID. Each ID can be used only once."
 )

@@ -320,7 +320,7 @@ def _wait_until_advertised(
 def list_(
     call: CommandContext, proplet: str | None, file: Path | None, folder: Path | None
 ) -> None:
-    """List this machine's programs, projects, requests and trusted signers."""
+    """List the programs, projects, requests and trusted signers."""
     file = file or (folder and folder / "data" / PROGRAMS_FILE_NAME)
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state

@@ -307,7 +307,7 @@ def approve(
     folder: Path | None,
     **options: Any,
 ) -> None:
-    """Approve the project or request that you reviewed, for the datasets that it names.
+    """Approve a reviewed project or request, with its datasets.
 
     PROJECT is a digest or a request's id, and defaults to what `roost program review` showed last.
     The options apply to projects. A project retains --python, --add-missing, --index, --ranks and
