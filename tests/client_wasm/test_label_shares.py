@@ -43,3 +43,14 @@ def test_rare_classes_share_their_total_equally(sizes, shown):
 def test_a_class_is_rare_by_its_people_not_by_its_rows():
     evaluated, _ = report([90, 10], people=np.arange(100) // 10)
     assert evaluated["positive_label_share"] == 0.25
+
+
+def test_a_few_people_with_many_rows_keep_their_baseline_and_accuracy():
+    """Regression: three people's rows, 95% of one class, reported both as 0.5."""
+    for metrics in report([285, 15], people=np.arange(300) // 100):
+        assert (metrics["positive_label_share"], metrics["accuracy"]) == (0.05, 0.95)
+
+
+def test_accuracy_is_exact_if_every_class_is_rare():
+    for metrics in report([4, 1]):
+        assert (metrics["positive_label_share"], metrics["accuracy"]) == (0.5, 0.8)

@@ -50,6 +50,14 @@ label_shares measure_label_shares(const dataset *data, const sample_set *s) {
         bool has_common = groups[largest].people >= MIN_PEOPLE;
         if (is_common == has_common ? groups[k].rows > groups[largest].rows : is_common) largest = k;
     }
+    bool has_no_common_class = is_rare(&groups[largest]);
+    if (has_no_common_class && data->people != NULL) {
+        /* A few people can have many rows, for which equal shares would be a false baseline. */
+        dataset by_rows = *data;
+        by_rows.people = NULL;
+        free(groups);
+        return measure_label_shares(&by_rows, s);
+    }
     double total = all.rows > 0 ? (double)all.rows : 1;
     double blurred = rare_count > 0 ? blurred_rows(&rare, rare_count, &all, &groups[largest]) : 0;
     double *shares = allocate(count + 1, sizeof *shares, "the label shares");
@@ -57,7 +65,8 @@ label_shares measure_label_shares(const dataset *data, const sample_set *s) {
         double rows = (double)groups[k].rows + (k == largest ? (double)rare.rows - blurred : 0);
         shares[k] = (is_rare(&groups[k]) ? blurred / (double)rare_count : rows) / total;
     }
-    label_shares result = {shares, (double)groups[largest].rows / total, shares[largest]};
+    double majority = has_no_common_class ? NAN : (double)groups[largest].rows / total;
+    label_shares result = {shares, majority, shares[largest]};
     free(groups);
     return result;
 }

@@ -6,7 +6,7 @@
 
 typedef struct {
     double *shares; /* one per class; NULL unless each sample has one label */
-    double majority; /* the true share of the largest class, which must not be reported */
+    double majority; /* the true share of the largest common class, never reported; NaN if none */
     double reported_majority; /* that class's entry in `shares` */
 } label_shares;
 

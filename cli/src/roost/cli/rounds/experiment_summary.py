@@ -28,8 +28,9 @@ from roost.wire.quantities import format_count
 
 _FETCH_TIMEOUT_S: Final = 5.0
 _NO_HOLDOUT: Final = (
-    "no held-out score: a device with under 200 rows holds out none by default. To get a score, "
-    "train a new --model with `--set holdout=0.2`"
+    "no held-out score: a device with under 200 rows holds out none by default, and one that "
+    "holds out fewer than 5 people reports no score. To get a score, train a new --model with "
+    "`--set holdout=0.2`"
 )
 
 

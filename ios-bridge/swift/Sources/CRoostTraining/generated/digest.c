@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "2196e13c8e5230d867618c7814f5e12d27a95e9ce0e7966f2e49df8b687ff942";
+    return "dbe456453c1b62a4a4f5ed51b5e549ee5be22ab494f47c9b3422322262296778";
 }
