@@ -106,7 +106,7 @@ _REWORDED: Final = (
         "what the task finds leaves this device only inside a sum: try the program by hand there",
         (
             "the task's results may leave this device only in a secure sum; "
-            "run the program manually on the device to see them"
+            "the device's owner can see them with `roost data sent`"
         ),
     ),
     (
