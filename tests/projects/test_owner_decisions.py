@@ -115,6 +115,24 @@ def test_terms_for_a_signed_version_do_not_outlast_the_trust(roost: Roost, devic
     assert device.state(signed) == "pending"
 
 
+@pytest.mark.parametrize("option", ["--no-sandbox", "--same-data-policy"])
+def test_approving_again_does_not_undo_a_withdrawal(
+    roost: Roost, device: Device, option: str
+) -> None:
+    """OWNER-016."""
+    scope = ("--dataset", "scans", "--on", "clinic")
+    roost("data", "allow", *scope, "--training")
+    first = device.send({"pyproject.toml": "tool.roost.datasets = ['scans']"})
+    roost("program", "approve", first)
+    second = device.send({"main.py": "print(2)\n"})
+    roost("program", "approve", second)
+    assert roost("data", "withdraw", *scope, f"sha256:{second}").code == 0
+    again = roost("program", "approve", second, option)
+    assert f"roost data allow --dataset scans --image sha256:{second}" in again.err
+    entries = read_rules(device.root / "device/data/mounts.toml")
+    assert [any(d in entry.images for entry in entries) for d in (first, second)] == [True, False]
+
+
 def test_unreviewed_code_needs_a_sandbox_near_guarded_data(
     roost: Roost, device: Device, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -94,14 +94,15 @@ def find_blocked_approvals(versions: Iterable[Version]) -> list[Blocker]:
     approved = (v for v in versions if v.is_approved)
     with suppress(UsageError):  # Invalid terms must not prevent a listing or a withdrawal.
         blockers = (b for v in approved if not v.is_superseded for b in find_blockers(v))
-        return [blocker for blocker in blockers if not _is_withdrawn(blocker)]
+        return [
+            blocker for blocker in blockers if not _is_withdrawn(blocker.version, blocker.dataset)
+        ]
     return []
 
 
-def _is_withdrawn(blocker: Blocker) -> bool:
-    """Return whether the owner took the version off the dataset, and so need not be asked."""
-    version = blocker.version
-    request = ConsentRequest(dataset=blocker.dataset, subject=f"sha256:{version.digest}")
+def _is_withdrawn(version: Version, dataset: str) -> bool:
+    """Return whether the owner took a version off a dataset, which no approval may undo."""
+    request = ConsentRequest(dataset=dataset, subject=f"sha256:{version.digest}")
     withdrawals = DeviceConsents(version.device.proplet).decisions().withdrawals
     return any(withdrawal.concerns(request) for withdrawal in withdrawals)
 
@@ -110,7 +111,12 @@ def find_offers(version: Version) -> tuple[TermsOffer, ...]:
     """Return the terms that an approval adds to each requested dataset that has own terms."""
     last = version.find_last_approved()
     terms = sorted(_read_binding_terms(version).items())
-    return tuple(filter(None, (_find_offer(version, last, entries) for _, entries in terms)))
+    offers = (
+        _find_offer(version, last, entries)
+        for dataset, entries in terms
+        if not _is_withdrawn(version, dataset)
+    )
+    return tuple(filter(None, offers))
 
 
 def _find_offer(
@@ -151,8 +157,8 @@ def accept_offers(version: Version, offers: Iterable[TermsOffer]) -> None:
 def copy_data_policy(version: Version) -> None:
     """Give a version the last approved version's entries, which open no new dataset to it."""
     if last := version.find_last_approved():
-        grants = read_rules(version.device.proplet.rules)
-        _copy(version, [grant for grant in grants if last.digest in grant.images])
+        grants = (g for g in read_rules(version.device.proplet.rules) if last.digest in g.images)
+        _copy(version, [grant for grant in grants if not _is_withdrawn(version, grant.mount)])
 
 
 def find_budgeted_datasets(version: Version) -> list[str]:
