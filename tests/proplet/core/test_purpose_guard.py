@@ -130,6 +130,14 @@ def test_guest_options_need_an_approval_beside_the_default_terms():
             bind(current, image, spec)
 
 
+def test_a_guest_that_is_approved_only_for_secure_sums_runs_only_as_a_command():
+    """GUEST-111."""
+    current = rules(MARKER, entry(FOREIGN, sum_of=3))
+    assert bind(current, FOREIGN, task()).find_mount_without_approval() == "d"
+    with pytest.raises(DataRefusedError, match="only as a command"):
+        bind(current, FOREIGN, task(writable_root=True))
+
+
 def test_a_running_guest_may_gain_purposes_but_not_lose_any():
     """GUEST-117."""
     trusted, default, wider = (

@@ -175,7 +175,7 @@ class DataGuard:
         """Return a mount on which the image may only run as a plain command, or None.
 
         An image may also use HTTP and guest options if its owner approved it beside the default
-        terms, because such an approval has no conditions that those could bypass.
+        terms and without a secure sum, because such an approval has no conditions to bypass.
         """
         return next((name for name in self.mounts if not _is_approved(self.mounts[name])), None)
 
@@ -408,7 +408,7 @@ def _select_grants(
 
 
 def _is_approved(grants: Iterable[DataAccessGrant]) -> bool:
-    return all(grant.origin is not GrantOrigin.OWNER and not grant.purposes for grant in grants)
+    return all(g.origin is not GrantOrigin.OWNER and not (g.purposes or g.sum_of) for g in grants)
 
 
 def reader_name(image: str) -> str:
