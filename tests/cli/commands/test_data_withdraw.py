@@ -92,6 +92,19 @@ def test_an_approval_loosens_only_the_requested_conditions(device):
         approve(device, f"sha256:{PURPOSES['statistics'].guest}")
 
 
+@pytest.mark.parametrize(
+    ("lowered", "min_cell"), [({}, 5), ({"min_count": 3}, 3), ({"min_count": 1}, None)]
+)
+def test_approved_results_per_device_have_a_smallest_cell_that_does_not_bind_trees(
+    device, lowered, min_cell
+):
+    """OWNER-042."""
+    approve(device, "statistics", sum_of=3, settings={"per_device": True, **lowered})
+    approve(device, "trees", sum_of=3)
+    [statistics], [trees] = grants_of(device, "statistics"), grants_of(device, "trees")
+    assert (statistics.settings.get("min_cell"), "min_cell" in trees.settings) == (min_cell, False)
+
+
 @pytest.mark.parametrize("subject", [f"sha256:{GUEST}", "training", "trees"])
 def test_an_approval_inherits_the_conditions_of_own_terms(owner, device, subject):
     """OWNER-042."""

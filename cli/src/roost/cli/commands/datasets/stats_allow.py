@@ -42,6 +42,7 @@ from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules
 from roost.site.device.term_entries import (
+    PER_DEVICE_MIN_CELL,
     STATISTICS_TOPICS,
     Entries,
     drop_defaults,
@@ -56,8 +57,6 @@ from roost.wire.json import dump_compact
 from roost.wire.notes import Note, NoteLike
 
 _DEFAULTS: Final = load_purposes()[STATISTICS].settings or {}
-PER_DEVICE_MIN_CELL: Final = 5
-"""The default smallest cell of results that no other device's rows hide."""
 _MAX_THRESHOLD: Final = 1_000_000
 _THRESHOLD: Final = click.IntRange(1, _MAX_THRESHOLD)
 NO_PARTNERS_WARNING: Final = Note.warning(

@@ -14,6 +14,7 @@ from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import edit_terms, image_name_in_rules, read_entries, read_rules
 from roost.site.device.term_entries import (
+    PER_DEVICE_MIN_CELL,
     Entries,
     drop_defaults,
     inherit_conditions,
@@ -152,8 +153,12 @@ def _inherit(entry: DataAccessGrant, entries: Entries) -> DataAccessGrant:
 
 
 def _loosen(entry: DataAccessGrant, wanted: Mapping[str, Any]) -> DataAccessGrant:
-    """Loosen an entry's settings for statistics. A request can never tighten a setting."""
+    """Loosen an entry's settings for statistics. A request can never tighten a setting.
+
+    Results per device come with the same `min_cell` as in `roost stats allow --per-device`.
+    """
     settings = entry.settings or {}
+    was_per_device = settings.get("per_device")
     for name, value in wanted.items():
         if name in _THRESHOLDS and type(value) is int and value >= 0:
             if isinstance(settings.get(name), int | float):
@@ -164,4 +169,8 @@ def _loosen(entry: DataAccessGrant, wanted: Mapping[str, Any]) -> DataAccessGran
             raise UsageError(
                 f"an approval cannot set {name} to {value!r:.80}; use `roost stats allow` instead"
             )
+    if settings.get("per_device") and not was_per_device:
+        least = min(wanted.get(name, PER_DEVICE_MIN_CELL) for name in ("min_count", "min_cell"))
+        if least > 1:  # A `min_cell` of 1 hides nothing, but would rule out quantiles.
+            settings.setdefault("min_cell", min(least, PER_DEVICE_MIN_CELL))
     return entry if settings == (entry.settings or {}) else with_settings(entry, settings)

@@ -17,6 +17,8 @@ from roost.wire.json import dump_compact
 from roost.wire.purposes import DEFAULTS_IMAGE, parse_purpose_image, purpose_image
 
 STATISTICS_TOPICS: Final = "stats/#"
+PER_DEVICE_MIN_CELL: Final = 5
+"""The default smallest cell of results that no other device's rows hide."""
 
 Entries = Sequence[DataAccessGrant]
 
