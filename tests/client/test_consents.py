@@ -83,6 +83,14 @@ def test_an_experiment_waits_in_the_coordinator_and_a_dry_run_asks_nobody(option
     assert (experiment.state().state, experiment.state().waiting) == ("running", None)
 
 
+def test_trees_wait_first_if_their_model_must_be_built_from_secure_sums():
+    """EXP-113."""
+    site = DefaultSite()
+    site.report("c", ConsentRequest(dataset="t", subject="training", sum_of=3), "approved")
+    plan = site.sdk.plan("x", data="t", model="forest", arch="trees")
+    assert tuple(plan.step_codes[:2]) == (Step.AWAIT_CONSENT, Step.BUILD_MODEL)
+
+
 def test_default_training_asks_nobody():
     """EXP-110."""
     site = DefaultSite()

@@ -23,6 +23,7 @@ from roost.client.project_requests import (
     print_note,
 )
 from roost.client.request_parsing import RequestKind, read_request
+from roost.client.requests.built_in_guests import needs_secure_sum
 from roost.client.requests.consent_needs import track_training_consent
 from roost.client.requests.defaults import build_request, check_options, resolve_labels
 from roost.client.requests.device_warnings import (
@@ -71,7 +72,7 @@ from roost.protocol.round.model_types.base import DEFAULT_ROUNDS as DEFAULT_ROUN
 from roost.protocol.round.model_types.registry import find_model_type, type_of_version
 from roost.protocol.round.planning.approvals import describe_late_devices
 from roost.protocol.round.planning.base_version import choose_model
-from roost.protocol.round.planning.consents import TRAINING
+from roost.protocol.round.planning.consents import TRAINING, TREES_PURPOSE
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
 from roost.protocol.round.planning.steps import Occasion, Plan, PlanRequest, Step, plan_steps
@@ -251,6 +252,10 @@ def _track_consent(draft: Draft) -> ConsentProgress | None:
 def _can_wait_last(planned: PlannedRequest, consent: ConsentProgress) -> bool:
     """Return whether the steps that this client runs need no consent that is still missing."""
     mount, steps = dataset_name(planned.draft.request), planned.plan.steps
+    subjects = {need.request.subject for needs in consent.needs.values() for need in needs}
+    has_summing_device = any(needs_secure_sum(device, mount) for device in consent.devices.values())
+    if Step.BUILD_MODEL in steps and TREES_PURPOSE in subjects and has_summing_device:
+        return False  # The model is then built from secure sums, whose purpose is trees.
     devices = (consent.devices[name] for name in consent.awaited)
     may_query = all(device.allows_purpose(mount, TRAINING) is not False for device in devices)
     is_blocked = Step.COUNT_ROWS in steps or not (
