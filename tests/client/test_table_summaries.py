@@ -5,10 +5,14 @@ from unittest.mock import Mock
 
 import pytest
 from roost.client.errors import RoostError
+from roost.client.formatting.notices import NoticePrinter
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.privacy_protection import NO_PROTECTION
 from roost.client.requests.draft import QueryContext
 from roost.client.tabular import device_queries, left_out, schema_builder
+from roost.client.tabular.withheld_values import warn_of_skipped_rows
 from roost.client_wasm.images import PREVIOUS_TRAINING_DIGEST, guest_files
+from roost.protocol.round.request_notices import decode_notices, encode_notices
 
 from tests.client_wasm import runner
 from tests.client_wasm.test_tables import imported
@@ -68,6 +72,14 @@ def test_the_model_holds_nothing_of_a_unique_person_and_the_run_reports_it(build
     assert "a class of kind is left out" in notices
     assert "skips its rows on north." in notices
     assert not [secret for secret in ("51234", "huntington") if secret in notices + sent]
+
+
+def test_the_warning_of_a_left_out_class_is_not_repeated_as_the_coordinators_notice():
+    printed = []
+    note = NoticeReporter(printed.append)
+    warn_of_skipped_rows(note, "kind", ["north"])
+    NoticePrinter(printed.append, note.notices).show(decode_notices(encode_notices(note.notices)))
+    assert len(printed) == 1
 
 
 def test_a_class_that_another_device_names_is_not_reported_as_left_out(build):

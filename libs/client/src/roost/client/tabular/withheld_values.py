@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from roost.client.errors import RoostError
 from roost.client.formatting.reporter import NoticeReporter
-from roost.protocol.round.notices import NoticeCode
 from roost.tables import Schema
 from roost.tables.schemas.merge import pool_moments
 from roost.tables.schemas.schema import MIN_CATEGORY_ROWS
@@ -75,7 +74,6 @@ def warn_of_skipped_rows(tell: _Tell, label: str, devices: Sequence[str]) -> Non
         f"({_FEW_PEOPLE} on a device), so training skips its rows on {abbreviate_names(devices)}. "
         "If you know the class, add it with `roost model extend`",
         devices,
-        NoticeCode.EXTENSION,
     )
 
 
