@@ -143,6 +143,19 @@ def test_a_request_for_something_unknown_is_not_stored(clinic, fields, error):
     assert clinic.inbox.statuses() == ()
 
 
+def test_a_copy_of_a_built_in_guest_is_allowed_or_refused_but_never_waits(clinic):
+    """OWNER-050."""
+    image, training = "oci://registry.invalid/guest:1", load_purposes()["training"]
+    clinic.tags[image] = training.guest
+    key = clinic.ask(image)
+    assert clinic.state(key) == "approved"
+    clinic.tags[image] = training.peers[0]
+    with pytest.raises(ImageRefusedError, match="Name this release's guest"):
+        clinic.ask(image)
+    withdraw(clinic.proplet, "cohort", ["training"])
+    assert clinic.state(key) is None
+
+
 def test_a_consent_task_stores_its_input_or_names_the_fault(clinic, tmp_path):
     inputs = write_files(tmp_path / "in", {"other": ""})
     run = SimpleNamespace(

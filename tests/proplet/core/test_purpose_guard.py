@@ -53,7 +53,13 @@ def test_a_refusal_names_what_each_dataset_lacks():
     )
     assert missing(pinned, FITTER, task(), "de").subjects == {"d": "fit"}
     assert missing(pinned, COUNTER, task(purpose="bins")).subjects == {"d": "bins"}
-    assert missing(rules(), FITTER_2, task()).subjects == {"d": f"sha256:{FITTER_2}"}
+
+
+def test_an_earlier_release_s_guest_is_refused_without_a_request_that_nobody_could_approve():
+    """GUEST-112."""
+    with pytest.raises(DataRefusedError, match="Name this release's guest") as raised:
+        bind(rules(), FITTER_2, task())
+    assert not isinstance(raised.value, MissingConsentError)
 
 
 def test_the_guest_gets_the_weakest_purposes_and_no_request_can_set_them():

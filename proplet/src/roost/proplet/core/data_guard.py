@@ -34,6 +34,8 @@ from roost.wire.topic import matches
 
 LOCAL_TOPICS = "$local"
 """The name under which a local broker's topics are guarded like a mount."""
+BUILT_IN_GUEST_HINT = "Name this release's guest instead, as Roost does if you specify no image."
+"""The fix for a built-in guest that the terms do not admit, whose digest no owner can approve."""
 _BLOBS = BLOB_MANIFEST.template.partition("/")[0]
 
 
@@ -74,7 +76,8 @@ class DataGuard:
             purpose: The one purpose to which the request limits its guest, or None.
 
         Raises:
-            MissingConsentError: If the image may not read one of the mounts.
+            DataRefusedError: If the image may not read one of the mounts. It is a
+                `MissingConsentError` if the owner could approve that.
         """
         served = {each.name for each in self.catalog.served_by(image)}
         purpose = purpose if purpose in served else None
@@ -96,17 +99,18 @@ class DataGuard:
 
     def _image_refusal(
         self, refused: list[str], image: str, purpose: str | None
-    ) -> MissingConsentError:
+    ) -> DataRefusedError:
         reader = image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
         purpose = purpose or next((each.name for each in self.catalog.served_by(image)), None)
-        # A dataset that has the purpose can still lack the consent to an earlier guest.
-        subjects = {
-            name: reader_name(image)
-            if purpose is None or purpose in highest_levels(self.mounts[name])
-            else purpose
-            for name in refused
-        }
-        if subjects[refused[0]] == purpose:
+        # A dataset that has the purpose can still exclude an earlier release's guest.
+        if excluding := [name for name in refused if purpose in highest_levels(self.mounts[name])]:
+            return DataRefusedError(
+                f"dataset '{excluding[0]}' may not be read by {reader}, which is the built-in "
+                "guest of an earlier release",
+                BUILT_IN_GUEST_HINT,
+            )
+        subjects = dict.fromkeys(refused, purpose or reader_name(image))
+        if purpose is not None:
             reader = f"{reader} ({self.catalog[purpose].title})"
         detail = f"dataset '{refused[0]}' may not be read by {reader}"
         own = (grant for grant in self.mounts[refused[0]] if grant.origin is GrantOrigin.OWNER)

@@ -9,6 +9,7 @@ from typing import Final
 
 from roost.chassis.logs import get_logger
 from roost.projects.errors import ProjectError
+from roost.proplet.core.data_guard import BUILT_IN_GUEST_HINT
 from roost.proplet.errors import (
     ConsentNeededError,
     ConsentWithdrawnError,
@@ -87,7 +88,8 @@ class ConsentInbox:
         """Check and store a request. A tag or a path is replaced by the image's digest.
 
         Raises:
-            PropletError: If the device lacks the dataset, the purpose or the image.
+            PropletError: If the device lacks the dataset, the purpose or the image, or if the
+                image is a built-in guest that the terms do not already allow.
         """
         subject, alias = request.subject, None
         if request.dataset not in self.datasets():
@@ -98,6 +100,11 @@ class ConsentInbox:
         if not (request.is_purpose or subject.startswith((DIGEST_SCHEME, PROGRAM_SCHEME))):
             digest = DIGEST_SCHEME + self.identify(subject, left_s)
             request, alias = request.model_copy(update={"subject": digest}), request.id
+        if self._names_built_in_guest(request) and not self.store.is_allowed(request):
+            raise ImageRefusedError(
+                f"{subject} is a built-in guest that the terms of dataset '{request.dataset}' do "
+                f"not allow, and owners approve those only by purpose. {BUILT_IN_GUEST_HINT}"
+            )
         try:
             return self._open(request, requested_by, task_id, alias)
         except ProjectError as error:
@@ -150,12 +157,17 @@ class ConsentInbox:
         }
         for stored in requests:
             record, is_pending = stored.record, stored.state is ConsentState.PENDING
+            if is_pending and self._names_built_in_guest(record.request):
+                continue  # The terms no longer allow it, so its requester must ask and be refused.
             command = self._format_command([stored]) if is_pending else None
             for key in (stored.id, *record.aliases):
                 statuses[key] = _describe(key, record.request, stored.state).model_copy(
                     update={"delivery": record.delivery, "approve": command}
                 )
         return tuple(statuses.values())
+
+    def _names_built_in_guest(self, request: ConsentRequest) -> bool:
+        return bool(self.catalog.served_by(request.subject.removeprefix(DIGEST_SCHEME)))
 
     def _open(
         self, request: ConsentRequest, requested_by: str | None, task_id: str, alias: str | None

@@ -66,6 +66,10 @@ class ConsentStore:
         decisions = self.decisions()
         return [self._assess(key, record, decisions) for key, record in self._records().items()]
 
+    def is_allowed(self, request: ConsentRequest) -> bool:
+        """Return whether the terms in force already allow a request."""
+        return self._coverage(request) is Coverage.FULL
+
     def withdrawals(self) -> list[ConsentRequest]:
         """Return the last withdrawals that still apply, each as the request that it denies."""
         latest = self.decisions().withdrawals[-_MAX_WITHDRAWALS:]
