@@ -112,6 +112,13 @@ def test_waiting_experiment_has_no_round(harness):
     assert harness.get("experiments/e")["verdict"]["headline"] == "Failed before the first round"
 
 
+@pytest.mark.parametrize(("project", "names_command"), [(None, True), ("study", False)])
+def test_a_wait_for_consent_shows_the_owners_command(harness, project, names_command):
+    step = Waiting(reason="approval", devices={"a": "pending"}, project=project)
+    harness.publish(experiment("e", waiting=step, message="waiting for `roost program approve`"))
+    assert ("approve`" in harness.get("experiments/e")["verdict"]["detail"]) is names_command
+
+
 def test_local_baseline_is_not_an_evaluation(harness):
     step = "e:0001.local"
     harness.publish(*experiment_with_results("e", "running", current_round=step))

@@ -1,7 +1,12 @@
 """Settings and partners in the rules file, and their announcement in a presence."""
 
 import pytest
-from roost.proplet.core.data_grants import InvalidRulesError, read_grants
+from roost.proplet.core.data_grants import (
+    DataAccessGrant,
+    InvalidRulesError,
+    min_sum_size_by_program,
+    read_grants,
+)
 from roost.proplet.core.events import DataMountsReported
 from roost.proplet.core.mount_rules import MountRules
 from roost.proplet.core.states import ConnectionState
@@ -82,3 +87,11 @@ def test_presence_announces_policies_within_a_bound() -> None:
         found = [(policy.partners, policy.settings) for policy in presence.policies_for("m", image)]
         assert found == [((PARTNER,), None), ((), {"a": 1})]
     assert presence.policies_for("m", "program:x") == ()
+
+
+def test_a_programs_sum_size_is_the_strictest_on_that_dataset_alone():
+    grants = [
+        DataAccessGrant(mount, frozenset({"program:count"}), (), sum_of=size)
+        for mount, size in (("a", 4), ("a", 3), ("b", 9))
+    ]
+    assert min_sum_size_by_program(grants, "a") == {"program:count": 4}
