@@ -118,6 +118,27 @@ def test_the_default_conditions_of_statistics_do_not_refuse_trees_on_two_devices
     assert find_tree_refusal(default_device(), "train", **guests, devices="ab", sum_of=2) is None
 
 
+def test_the_smallest_cell_of_approved_statistics_does_not_refuse_trees():
+    guests = {"statistics_image": STATISTICS, "training_image": TRAINING}
+    need = consents.build_statistics_need("train", STATISTICS, {"per_device": True, "min_cell": 5})
+    device = with_approval(default_device(), need.request)
+    assert find_tree_refusal(device, "train", **guests, devices="abc", sum_of=3) is None
+
+
+def test_the_owner_of_a_closed_dataset_is_asked_for_a_guest():
+    device = default_device(default_terms=None, readers={"train": {}}, purposes={"train": {}})
+    assert asked(device, task_wasm_image=OWN_GUEST) == [(OWN, None)]
+
+
+def test_a_guest_that_was_approved_in_a_secure_sum_is_asked_again_without_one():
+    unmasked = {"task_wasm_image": OWN_GUEST}
+    masked = unmasked | {"update_type": UpdateType.SUM}
+    device = with_approval(default_device(), needs(**masked)[0].request)
+    assert (asked(device, **masked), asked(device, **unmasked)) == ([], [(OWN, None)])
+    waiting = with_status(device, needs(**unmasked)[0].request, "pending")
+    assert assess_consent(waiting, needs(**unmasked)).code == "pending"
+
+
 def test_a_registry_image_is_allowed_once_the_device_has_approved_what_it_resolved():
     (need,) = needs(task_wasm_image="oci://registry/guest:1")
     assert assess_consent(default_device(), [need]) == RECEIVING

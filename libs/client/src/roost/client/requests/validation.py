@@ -240,6 +240,9 @@ def _policy_obstacle(
             f"the owner's policy does not allow {image} to read {mount!r}",
             f"ask the owner to run `roost data allow {options}` on the device",
         )
+    is_asked = consent not in (READY, UNASKABLE) and not is_training_guest(image)
+    if is_asked and device.has_default_terms(mount):
+        size = 0  # An approval of the guest lifts the secure sum of an earlier approval.
     unmet = {
         Feature.SUM_POLICY: size > ((request.sum_of or MIN_SUM_DEVICES) if _SUM in features else 0),
         Feature.BUDGET: budget is not None and Feature.DP not in features,

@@ -56,9 +56,12 @@ def find_tree_refusal(
     """
     statistics_image = presence.choose_image(dataset, statistics_image)
     training_image = presence.choose_image(dataset, training_image)
+    policies = presence.policies_for(dataset, statistics_image, TREES_ANALYSIS)
+    if presence.has_default_terms(dataset):  # Only an approval of trees binds them (GUEST-115).
+        policies = tuple(p for p in policies if TREES_ANALYSIS in (p.purposes or ()))
     reasons = [
         *_consent_objections(presence, dataset, statistics_image, training_image),
-        *_setting_objections(presence.policies_for(dataset, statistics_image), dataset, columns),
+        *_setting_objections(policies, dataset, columns),
     ]
     if not presence.has_default_terms(dataset):  # An approval replaces the default conditions.
         for image in (statistics_image, training_image):

@@ -193,8 +193,14 @@ def _is_resolved_and_allowed(
 ) -> bool:
     """Return whether a device allows the guest that it found for a mutable reference."""
     is_approved = status.state == ConsentState.APPROVED
-    readers = device.readers_of(request.dataset) or ()
-    return status.subject in readers or (is_approved and status.subject != request.subject)
+    size = (device.readers_of(request.dataset) or {}).get(status.subject)
+    is_allowed = size is not None and _is_sum_settled(device, request, size)
+    return is_allowed or (is_approved and status.subject != request.subject)
+
+
+def _is_sum_settled(device: Presence, request: ConsentRequest, size: int) -> bool:
+    """Return whether a guest's minimum sum size is met, or is final because of own terms."""
+    return size <= (request.sum_of or 0) or not device.has_default_terms(request.dataset)
 
 
 def _assess_unasked(device: Presence) -> Approval:
@@ -217,8 +223,10 @@ def _is_met(device: Presence, need: Need) -> bool:
         return True
     if not request.is_purpose:
         guests = (name for name in need.images if not name.startswith(PROGRAM_SCHEME))
-        is_open = ANY_READER in (device.readers_of(dataset) or (ANY_READER,))
-        return is_open or any(device.may_read(dataset, name) for name in guests)
+        readers = device.readers_of(dataset)
+        sizes = (device.min_sum_size(dataset, g) for g in guests if device.may_read(dataset, g))
+        is_open = readers is None or ANY_READER in readers
+        return is_open or any(_is_sum_settled(device, request, size) for size in sizes)
     if device.allows_purpose(dataset, request.subject) is False:
         return False
     # An owner's own conditions are final, but the default ones can be loosened.
