@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
+from roost.client_wasm.images import guest_files
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, RoundStatus
 from roost.protocol.task.topics import SCHEDULE_STATE
@@ -41,8 +42,11 @@ def fleet(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Fleet]:
     image = folder / "guest.wasm"
     operator = found.operator
     operator.image = build_manifest(OPERATOR, image)
+    # Every deployment also offers the shipped guests, which replace a released one (RELEASE-009).
     operator.session.on_connected = lambda _generation: [
-        operator.session.publish(message) for message in blob_messages(operator.image, image)
+        operator.session.publish(message)
+        for file in (image, *guest_files().values())
+        for message in blob_messages(build_manifest(OPERATOR, file), file)
     ]
     yield found
     found.abandon()

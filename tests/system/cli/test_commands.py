@@ -368,7 +368,7 @@ def test_workload_check_locates_an_invalid_binding_without_a_manager(
         "sha256": file_sha256(own),
     }
     said = roost("workload", "check").out
-    assert "sensors/summarise, sensors/readings  sensors/+/+/summary" in said
+    assert re.search(r"sensors/summarise, sensors/readings {2,}sensors/\+/\+/summary", said)
     assert f"  {file_sha256(own)[:12]}\n" in said
     (tmp_path / "mine.toml").write_text(
         '[[schedule]]\nname = "nightly"\ncron = "@daily"\ntask = { image = "program:backup" }\n'
