@@ -16,10 +16,12 @@ INCOME = 8_341_793
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory):
-    """Return three clinics. One patient is over 96, and the only one with `flag`."""
+    """Return three clinics. One patient is over 96, and the only one with `flag` or a load."""
     sites = [patients(120, seed) for seed in range(3)]
     for site in sites:
         site["income"], site["flag"] = site["weight"] * 1e5, np.zeros(120, int)
+        site["viral_load"] = np.full(120, np.nan)
+    sites[0]["viral_load"][0] = INCOME
     sites[0]["age"][0], sites[0]["income"][0], sites[0]["flag"][0] = 97, INCOME, 1
     fleet = LocalFleet(tmp_path_factory.mktemp("defaults"), sites)
     fleet.settings = {name: {"min_subset": 5} for name in fleet.names}
@@ -45,6 +47,18 @@ def test_a_filter_or_a_hinge_on_one_person_is_refused_by_the_device(fleet):
     with pytest.raises(RoostError):
         fleet.glm(DATA, "income ~ age + I((age - 96.5) * (age > 96.5))")
     assert not any(str(INCOME) in total.split() for total in fleet.totals)
+
+
+def test_a_description_of_all_columns_omits_one_that_a_device_refuses(fleet):
+    """Regression: one device's lone value made the whole description fail, without a name."""
+    result = fleet.describe(DATA)
+    described = {row["column"] for row in (*result.rows("numeric"), *result.rows("categories"))}
+    assert {"age", "sex"} <= described - {"viral_load"} == described
+    assert any("'viral_load' is omitted: a device refused" in note for note in result.notes)
+    with pytest.raises(AnalysisRefusedError):
+        fleet.describe(DATA, ["age", "viral_load"])
+    with pytest.raises(AnalysisRefusedError):
+        fleet.describe(DATA, where="age > 96")
 
 
 def test_the_first_sum_of_a_holdout_has_the_omitted_cells_of_an_interaction(fleet):

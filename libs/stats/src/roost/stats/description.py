@@ -9,6 +9,7 @@ from roost.client.errors import UsageError
 from roost.stats.bins import estimate_pooled_quantile
 from roost.stats.columns import NUMBER, WORDS, Column
 from roost.stats.dominance import find_dominated
+from roost.stats.errors import AnalysisRefusedError
 from roost.stats.frequencies import category_rows, noisy_row_count
 from roost.stats.grids import Grid, count_rows, note_withheld
 from roost.stats.moments import MOMENTS_SECTION, Moments, block_moments, sum_moments
@@ -29,7 +30,7 @@ def describe(
     quantiles: Sequence[float],
     pooled_names: Collection[str] = (),
 ) -> Result:
-    """Describe the named columns or, if there are none, all of them.
+    """Describe the named columns or, if there are none, all that no device refuses.
 
     The table `overall` has the quantiles of `pooled_names` across the groups.
     """
@@ -40,14 +41,63 @@ def describe(
         )
     study.open(names, everything=not names)
     columns = _usable_columns(study, names)
+    try:
+        return _describe_columns(study, columns, quantiles, pooled_names)
+    except AnalysisRefusedError:
+        if names or study.is_noisy or _is_refused(study, []):
+            raise
+        refused = _find_refused(study, columns)
+        if len(refused) in (0, len(columns)):
+            raise
+    for column in refused:
+        study.forget(column.name)
+        study.note(
+            f"{column.name!r} is omitted: a device refused it, because too few of its people have "
+            "a value or one of the categories."
+        )
+    remaining = [column for column in columns if column not in refused]
+    return _describe_columns(study, remaining, quantiles, pooled_names)
+
+
+def _find_refused(study: Study, columns: Sequence[Column]) -> list[Column]:
+    """Find the columns that a device refuses by bisection, because a refusal names none."""
+    if not _is_refused(study, columns):
+        return []
+    if not (half := len(columns) // 2):
+        return [*columns]
+    return [*_find_refused(study, columns[:half]), *_find_refused(study, columns[half:])]
+
+
+def _is_refused(study: Study, columns: Sequence[Column]) -> bool:
+    """Return whether a device refuses the columns or, without any, the selection itself."""
+    grids = [Grid.of_categories(column) for column in columns if column.is_categorical]
+    keys = _optional_keys(columns)
+    try:
+        _summarize(study, [column for column in columns if not column.is_categorical], keys)
+        count_rows(study, grids if columns else [Grid.of_categories()], **keys)
+    except AnalysisRefusedError:
+        return True
+    return False
+
+
+def _optional_keys(columns: Sequence[Column]) -> dict[str, Any]:
+    optional = [column.name for column in columns if column.absent]
+    return {"optional": optional} if optional else {}
+
+
+def _describe_columns(
+    study: Study,
+    columns: Sequence[Column],
+    quantiles: Sequence[float],
+    pooled_names: Collection[str],
+) -> Result:
     categorical = [column for column in columns if column.is_categorical]
     numeric = [column for column in columns if not column.is_categorical]
     title = f"Description of {study.options.data}"
     if study.is_noisy:
         return _describe_with_noise(study, title, numeric, categorical)
 
-    optional = [column.name for column in columns if column.absent]
-    keys = {"optional": optional} if optional else {}
+    keys = _optional_keys(columns)
     summaries = _summarize(study, numeric, keys)
     dominated = find_dominated(study, {s.column.name: s.published for s in summaries}, keys)
     for summary in summaries:

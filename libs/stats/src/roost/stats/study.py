@@ -226,6 +226,10 @@ class Study:
             if not self.is_noisy:
                 self._count_groups(by)
 
+    def forget(self, name: str) -> None:
+        """Leave a column out of the rest of the analysis, and of the comparison of the devices."""
+        del self.columns[name], self._compared[name]
+
     def has_column(self, name: str) -> bool:
         """Return whether any device has an allowed column of this name. It works before `open`."""
         self.policies.check(self.analysis, [], self.options)
