@@ -58,20 +58,18 @@ def sites(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return set_up_sites(tmp_path_factory.mktemp("sites"), "30ccddfa", SET_UP_SITES)
 
 
-@pytest.fixture(scope="module")
-def sites_without_heartbeats(tmp_path_factory: pytest.TempPathFactory) -> Path:
+@pytest.fixture(scope="module", params=["f58996fd", "cc641a43c"])
+def recent_sites(request, tmp_path_factory: pytest.TempPathFactory) -> Path:
     script = re.sub(r"site\.(team|users) import", r"site.accounts.\1 import", SET_UP_SITES)
-    return set_up_sites(tmp_path_factory.mktemp("sites"), "f58996fd", script)
+    return set_up_sites(tmp_path_factory.mktemp("sites"), request.param, script)
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_missing_heartbeat_rules_are_only_a_warning(
-    sites_without_heartbeats: Path, layout: str
-) -> None:
-    """A site of 0.5.0 is healthy after the package's upgrade, unless its rules were edited."""
-    call = SimpleNamespace(state=StateDir.at(sites_without_heartbeats / layout))
+def test_missing_rules_of_new_topics_are_only_a_warning(recent_sites: Path, layout: str) -> None:
+    """A site of 0.5.0 or 0.6.0 is healthy after the upgrade, unless its rules were edited."""
+    call = SimpleNamespace(state=StateDir.at(recent_sites / layout))
     (finding,) = check_permissions(call)
-    assert (finding.level, "heartbeats" in finding.found) == (WARNING, True)
+    assert (finding.level, "this release added" in finding.found) == (WARNING, True)
     paths = BrokerFolder(call.state.broker).paths
     file = paths.accounts if layout == "cluster" else paths.acl
     file.write_text(file.read_text().replace("fl/rounds/start", "services/manager/heartbeat"))

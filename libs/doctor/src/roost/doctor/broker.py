@@ -136,7 +136,7 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
     if modified and not changed:
         yield fault_finding(
             "broker ACL",
-            "has no rules for the services' heartbeats",
+            "has no rules for the topics that this release added",
             f"Restart `roost up`, or run `roost broker {command}{call.state.option}` if you run "
             "the services yourself",
             why="an earlier release generated it",

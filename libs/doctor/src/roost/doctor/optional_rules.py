@@ -1,18 +1,23 @@
-"""Recognition of an earlier release's ACL, which lacks only the rules of optional topics."""
+"""Recognition of an earlier release's ACL, which lacks only the rules of newer topics."""
 
-# Stored: 0.5.0
+# Stored: 0.6.0
 
 from pathlib import Path
+from typing import Final
 
+from roost.protocol.round.topics import CONSENT_START
 from roost.site.accounts.cluster_access.accounts import AccountFile
 from roost.site.acl import Permissions
 from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.wire.service_messages import OPTIONAL_TOPICS
 from roost.wire.topic import covers
 
+_NEWER_TOPICS: Final = (*OPTIONAL_TOPICS, CONSENT_START)
+"""The topics that the ACLs of 0.5.0 or 0.6.0 lack, and without which training still works."""
+
 
 def lacks_only_optional_rules(folder: BrokerFolder, file: Path) -> bool:
-    """Return whether a file is what Roost would generate, without the optional topics' rules.
+    """Return whether a file is what Roost would generate, apart from the newer topics' rules.
 
     Raises:
         OSError: If the files belong to another user.
@@ -22,15 +27,18 @@ def lacks_only_optional_rules(folder: BrokerFolder, file: Path) -> bool:
     site = folder.site()
     expected = folder.auth_files(site, folder.users(), workload_topics(site)).render()[file]
     strip = _strip_acl if file == folder.paths.acl else _strip_accounts
-    return file.read_text(errors="replace") == strip(expected)
+    try:
+        return strip(file.read_text(errors="replace")) == strip(expected)
+    except ValueError:  # The accounts file is damaged.
+        return False
 
 
 def _is_optional(rule: str) -> bool:
-    """Return whether a filter, with any prefix, or a line of an ACL ends in an optional topic."""
+    """Return whether a filter, with any prefix, or a line of an ACL ends in a newer topic."""
     levels = rule.rstrip().rpartition(" ")[2].split("/")
     return any(
         covers(topic.filter, "/".join(levels[-len(topic.filter.split("/")) :]))
-        for topic in OPTIONAL_TOPICS
+        for topic in _NEWER_TOPICS
     )
 
 
