@@ -139,6 +139,19 @@ def test_the_wait_outlasts_a_restart(clinics):
     assert (clinics.trainers, clinics.latest.waiting.ready) == ([], 1)
 
 
+@pytest.mark.parametrize("fields", [{}, ANY_DEVICE])
+def test_the_wait_outlasts_a_broker_that_lost_the_presences(clinics, fields):
+    """Regression: devices that had not reconnected counted as ready, so the experiment failed."""
+    clinics.submit(**fields).report("abc", "pending").restart()
+    clinics.connect()
+    clinics.index()
+    clinics.report("a", "approved").advance_time(20)
+    assert clinics.latest.waiting.devices == {"b": "offline", "c": "offline"}
+    clinics.report("bc", "pending").advance_time(10)
+    assert (clinics.trainers, clinics.latest.waiting.ready) == ([], 1)
+    assert clinics.report("bc", "approved").trainers == ["abc"]
+
+
 def test_a_quorum_starts_without_an_owner_who_has_not_answered(clinics):
     """EXP-111."""
     clinics.submit(k_of_n=2).report("c", "pending").report("ab", "approved")

@@ -19,7 +19,8 @@ def await_consent(context: SubmissionContext) -> bool:
     if not context.fleet.is_complete:
         return False
     asked = consent_requests.ask_owners(context.changes, context.experiment, context.at)
-    quorum, states = assess_devices(context.request, context.fleet)
+    awaited = context.submission.waiting.devices
+    quorum, states = assess_devices(context.request, context.fleet, awaited)
     for name in (name for name, state in states.items() if state == RECEIVING):
         states[name] = _assess_delivery(context, asked.get(name))
     others = {name: state.code for name, state in states.items() if state != READY}
