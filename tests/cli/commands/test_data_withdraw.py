@@ -208,3 +208,10 @@ def test_reset_replaces_a_programs_conditions_and_settings(owner, device):
     [entry] = read_rules(device.rules)
     assert (entry.partners, entry.numbers) == ((), None)
     assert entry.settings == {"min_rows": 10, "unit": "kg"}
+
+
+def test_a_guest_can_be_withdrawn_by_the_abbreviation_that_displays_show(owner, device):
+    approve(device, f"sha256:{GUEST}")
+    assert owner(f"data withdraw --dataset t sha256:{'b' * 12}").code != 0
+    assert owner(f"data withdraw --dataset t sha256:{GUEST[:12]}").code == 0
+    assert not any(GUEST in grant.images for grant in read_terms(device, "t").grants)

@@ -11,6 +11,7 @@ from roost.proplet.adapters.data.kept_services import read_kept_services
 from roost.proplet.core.data_grants import ANY, DataAccessGrant, GrantOrigin
 from roost.proplet.core.data_guard import reader_name
 from roost.proplet.core.effective_terms import TermsKind, has_own_terms, open_grant, purpose_entry
+from roost.protocol.task.projects import SHORT_DIGITS
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.allowed_programs import read_programs
 from roost.site.device.consent_decisions import record_withdrawal
@@ -56,7 +57,7 @@ def withdraw(
     require_id("dataset", dataset)
     if not ((proplet.data / dataset).is_dir() or read_entries(proplet.rules, dataset)):
         raise UsageError(f"{proplet.name} has no dataset {dataset!r}; see `roost data list`")
-    readers = readers_named_by(_parse_subject(proplet, subject) for subject in subjects)
+    readers = readers_named_by(_parse_subject(proplet, dataset, subject) for subject in subjects)
     if TRAINING in readers:
         readers.add(AUC)  # Otherwise the training guest could still read the dataset.
     is_trusting, kind = trusts_site(proplet), read_terms(proplet, dataset).kind
@@ -123,9 +124,14 @@ def list_kept_entries(proplet: LocalProplet, dataset: str) -> list[DataAccessGra
     ]
 
 
-def _parse_subject(proplet: LocalProplet, subject: str) -> str:
+def _parse_subject(proplet: LocalProplet, dataset: str, subject: str) -> str:
     if purpose := load_purposes().get(subject):
         return purpose.image
+    start = subject.removeprefix("sha256:")
+    if start != subject and len(start) >= SHORT_DIGITS:  # Displays abbreviate a digest.
+        images = {image for entry in read_entries(proplet.rules, dataset) for image in entry.images}
+        if len(named := [image for image in images if image.startswith(start)]) == 1:
+            return named[0]
     try:
         return image_name_in_rules(subject).removeprefix("sha256:")
     except UsageError as error:
