@@ -90,7 +90,10 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
     names = _name_programs(versions)
     running = [u for u in activity.running if is_running and (u.datasets or u.local_topics)]
     last_uses, now = [*_last_uses(proplet, activity, running)], time.time()
-    running += [use for use in last_uses if is_running and 0 <= now - use.started_at < _JOB_PAUSE_S]
+    # After a change of terms, such as a withdrawal, the series of tasks may not continue.
+    changed_at = proplet.rules.stat().st_mtime if proplet.rules.exists() else 0
+    since = max(now - _JOB_PAUSE_S, changed_at)
+    running += [use for use in last_uses if is_running and since < use.started_at <= now]
     return DeviceStatus(
         proplet.name,
         is_running,
