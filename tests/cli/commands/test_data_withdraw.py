@@ -215,3 +215,16 @@ def test_a_guest_can_be_withdrawn_by_the_abbreviation_that_displays_show(owner, 
     assert owner(f"data withdraw --dataset t sha256:{'b' * 12}").code != 0
     assert owner(f"data withdraw --dataset t sha256:{GUEST[:12]}").code == 0
     assert not any(GUEST in grant.images for grant in read_terms(device, "t").grants)
+
+
+@pytest.mark.parametrize(("terms", "sum_of"), [("", None), ("--sum-of 4", 4)])
+def test_training_that_is_approved_again_gets_only_a_sum_that_the_owner_chose(
+    owner, device, terms, sum_of
+):
+    """Regression: it inherited the default statistics' sum, so the experiment could not resume."""
+    approve(device, "trees", sum_of=3)
+    assert owner("data withdraw --dataset t training").code == 0
+    if terms:
+        assert owner(f"stats allow --dataset t {terms}").code == 0
+    approve(device, "training")
+    assert [grant.sum_of for grant in grants_of(device, "training")] == [sum_of]

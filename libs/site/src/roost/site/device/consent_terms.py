@@ -135,11 +135,20 @@ def _add_to_own_terms(entries: Entries, request: ConsentRequest, purpose: Purpos
         if name == AUC and training:
             entries.append(replace(training[0], images=entry.images))
         else:
-            entries.append(_inherit(replace(entry, reports=False), entries))
+            others = [*map(_without_usual_sum, entries)] if name == TRAINING else entries
+            entries.append(_inherit(replace(entry, reports=False), others))
     if name != STATISTICS:
         return entries
     settings = request.settings or {}
     return [_loosen(e, settings) if STATISTICS in purposes_of(e) else e for e in entries]
+
+
+def _without_usual_sum(entry: DataAccessGrant) -> DataAccessGrant:
+    """Drop the sum that statistics and trees always have, which is no condition for training."""
+    purposes = {*purposes_of(entry)}
+    is_usual = entry.sum_of == MIN_SUM_DEVICES and not entry.partners
+    is_analysis = bool(purposes) and purposes <= {STATISTICS, TREES_PURPOSE}
+    return replace(entry, sum_of=None) if is_usual and is_analysis else entry
 
 
 def _inherit(entry: DataAccessGrant, entries: Entries) -> DataAccessGrant:
