@@ -212,6 +212,16 @@ def _device_features(device: Presence, mount: str, image: str) -> list[Feature]:
     return [feature for feature, is_present in present.items() if is_present]
 
 
+def _format_allow_options(device: Presence, mount: str, image: str) -> str:
+    """Return the options with which `roost data allow` lets an image train on a dataset."""
+    options, has_budget = f"--dataset {mount}", mount in device.budgets
+    if has_budget or not (is_training_guest(image) and device.purposes):
+        options += f" --image {image_reader_id(image) or 'sha256:DIGEST'}"
+    if mount in device.sums_of:
+        return f"{options} --sum-of {device.sums_of[mount]}"
+    return options if has_budget else f"{options} --training"
+
+
 def _policy_obstacle(
     request: TrainingRequest, features: Features, device: Presence, image: str
 ) -> _Obstacle | None:
@@ -231,11 +241,7 @@ def _policy_obstacle(
                 f"run `roost device update {device.proplet_id}`, after which those terms cover "
                 "the current guest",
             )
-        options = f"--dataset {mount} --image {image_reader_id(image) or 'sha256:DIGEST'}"
-        if mount in device.sums_of:
-            options += f" --sum-of {device.sums_of[mount]}"
-        elif budget is None:
-            options += " --training"
+        options = _format_allow_options(device, mount, image)
         return _Obstacle(
             f"the owner's policy does not allow {image} to read {mount!r}",
             f"ask the owner to run `roost data allow {options}` on the device",
