@@ -228,3 +228,14 @@ def test_training_that_is_approved_again_gets_only_a_sum_that_the_owner_chose(
         assert owner(f"stats allow --dataset t {terms}").code == 0
     approve(device, "training")
     assert [grant.sum_of for grant in grants_of(device, "training")] == [sum_of]
+
+
+@pytest.mark.parametrize("is_approved_again", [False, True])
+def test_trust_does_not_undo_a_withdrawal(owner, device, is_approved_again):
+    approve(device, f"sha256:{GUEST}")
+    assert owner(f"data withdraw --dataset t sha256:{GUEST}").code == 0
+    if is_approved_again:
+        approve(device, f"sha256:{GUEST}")
+    assert ("Trust does not apply to 't'" in owner("device trust").out) is not is_approved_again
+    assert any(grant.admits(GUEST) for grant in read_terms(device, "t").grants) is is_approved_again
+    assert {"training", "statistics"} <= summary(device)[1]

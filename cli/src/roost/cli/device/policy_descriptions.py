@@ -76,7 +76,10 @@ def describe_lost_access(before: DatasetTerms, after: DatasetTerms) -> str | Non
         return None
     more = "`roost data allow` and `roost stats allow` add to them"
     if before.kind is TermsKind.TRUSTED:
-        return f"no other program may read {after.dataset!r} now, whatever site you trust; {more}"
+        return (
+            f"trust in the site no longer applies to {after.dataset!r}, so only what `roost data "
+            f"policy` lists may read it; {more}"
+        )
     lost = [name_reader(name) for name in before.purposes if name not in after.purposes]
     return (
         f"these terms replace the default terms of {after.dataset!r}, which also allowed "

@@ -7,7 +7,7 @@ from roost.cli.commands.programs.program_review import scope_options, select_dev
 from roost.cli.device.decision_note import note_option
 from roost.cli.options import CommandContext, no_sandbox_option, with_local_options
 from roost.client.errors import UsageError
-from roost.site.device import site_trust
+from roost.site.device import consent_withdrawal, site_trust
 from roost.site.device.allowed_programs import describe_missing_sandbox
 
 
@@ -28,6 +28,7 @@ def trust(
     if off and no_sandbox:
         raise UsageError("specify only one of --off and --no-sandbox")
     for device in select_devices(call, proplet, folder):
+        preserved = [] if off else consent_withdrawal.preserve_withdrawals(device.proplet)
         site_trust.set_site_trust(device.proplet.state, trusted=not off, no_sandbox=no_sandbox)
         name = device.proplet.name
         text = site_trust.describe_trust(device.proplet) or (
@@ -35,6 +36,11 @@ def trust(
             "and everything else waits for your approval."
         )
         call.out.result({"proplet": name, "trusts_site": not off}, f"{name}: {text}")
+        for withdrawal in preserved:
+            call.out.note(
+                f"Trust does not apply to {withdrawal.dataset!r}, because you withdrew a consent "
+                "there. It now has its own terms, which `roost data policy` shows."
+            )
         if not off and device.decisions().wrappers:
             call.out.note("Projects still wait for you, because each needs your choice of wrapper.")
         elif not off and (warning := describe_missing_sandbox(device.find_missing_sandbox())):

@@ -14,7 +14,7 @@ from roost.proplet.core.effective_terms import TermsKind, has_own_terms, open_gr
 from roost.protocol.task.projects import SHORT_DIGITS
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.allowed_programs import read_programs
-from roost.site.device.consent_decisions import record_withdrawal
+from roost.site.device.consent_decisions import DeviceConsents, record_withdrawal
 from roost.site.device.decision_history import noting
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import edit_terms, image_name_in_rules, read_entries, read_terms
@@ -47,9 +47,16 @@ class Withdrawal:
 
 
 def withdraw(
-    proplet: LocalProplet, dataset: str, subjects: Sequence[str], *, note: str | None = None
+    proplet: LocalProplet,
+    dataset: str,
+    subjects: Sequence[str],
+    *,
+    note: str | None = None,
+    will_trust: bool = False,
 ) -> Withdrawal:
     """Withdraw the consent to purposes or images. Repeating the call changes nothing.
+
+    With `will_trust`, the withdrawal also holds once the owner trusts the site.
 
     Raises:
         UsageError: If the dataset or a subject is unknown, or the terms cannot be written.
@@ -60,7 +67,7 @@ def withdraw(
     readers = readers_named_by(_parse_subject(proplet, dataset, subject) for subject in subjects)
     if TRAINING in readers:
         readers.add(AUC)  # Otherwise the training guest could still read the dataset.
-    is_trusting, kind = trusts_site(proplet), read_terms(proplet, dataset).kind
+    is_trusting, kind = will_trust or trusts_site(proplet), read_terms(proplet, dataset).kind
 
     def plan(_dataset: str, entries: Entries) -> Entries:
         rest = remove_readers(drop_defaults(entries), readers)
@@ -84,6 +91,26 @@ def withdraw(
             record_withdrawal(proplet, dataset, subject)
     is_replaced = read_terms(proplet, dataset).kind is not kind
     return Withdrawal(dataset, tuple(sorted(readers)), kind if is_replaced else None)
+
+
+def preserve_withdrawals(proplet: LocalProplet) -> list[Withdrawal]:
+    """Give own terms to the datasets on which trust in the site would undo a withdrawal.
+
+    Raises:
+        UsageError: If the terms cannot be read or written.
+    """
+    subjects = dict[str, list[str]]()
+    for earlier in DeviceConsents(proplet).decisions().withdrawals:
+        terms = read_terms(proplet, earlier.dataset)
+        images = (reader_name(image) for grant in terms.grants for image in grant.images)
+        is_in_force = earlier.subject not in (*terms.purposes, *images)
+        if (
+            is_in_force
+            and terms.kind is TermsKind.DEFAULT
+            and (proplet.data / terms.dataset).is_dir()
+        ):
+            subjects.setdefault(terms.dataset, []).append(earlier.subject)
+    return [withdraw(proplet, name, subjects[name], will_trust=True) for name in subjects]
 
 
 def list_default_entries(
