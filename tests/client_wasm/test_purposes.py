@@ -1,4 +1,4 @@
-"""What the training guest withholds when an owner admitted it only for some purposes."""
+"""Results that the training guest withholds when an owner admitted it only for some purposes."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""What purposes, default terms and pooled thresholds mean to one task."""
+"""The effect of purposes, default terms and pooled thresholds on one task."""
 
 import pytest
 from roost.proplet.core.data_grants import ANY, PrivacyBudgetLimit

@@ -1,4 +1,4 @@
-"""What an analyst learns from devices whose owners followed the printed steps and nothing else."""
+"""An analyst's requests to devices whose owners followed only the printed steps."""
 
 import json
 import random

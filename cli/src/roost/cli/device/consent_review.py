@@ -26,7 +26,7 @@ _ANYTHING: Final = (
 
 @dataclass(frozen=True)
 class RequestReview:
-    """What the owner is shown before deciding about requests. Show its text through `reveal`.
+    """The owner's review of requests, before a decision. Show its text through `reveal`.
 
     Attributes:
         title: The purpose or the code.

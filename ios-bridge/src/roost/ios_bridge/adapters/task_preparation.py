@@ -86,7 +86,7 @@ class TaskFileFetcher:
 
     def _read_consent_request(self, effect: Prepare) -> ConsentRequestRead:
         """Read a consent task's request, and resolve its image to a digest."""
-        inputs = {each.name: each for each in effect.spec.inputs}
+        inputs = {source.name: source for source in effect.spec.inputs}
         try:
             with self.cache.temporary() as path:
                 self._fetch(inputs[REQUEST_FILE], path, self._fetch_timeout_s(effect.until))

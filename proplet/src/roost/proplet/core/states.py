@@ -78,7 +78,7 @@ class ConnectionState:
         runtimes = tuple(dict.fromkeys((*card.runtimes, *self.runtimes)))
         current = {
             "mounts": self.mounts,
-            **{each.name: getattr(self.terms, each.name) for each in fields(self.terms)},
+            **{term.name: getattr(self.terms, term.name) for term in fields(self.terms)},
             "mount_tags": self.mount_tags or None,
             "budgets": dict(self.budgets),
             "programs": self.programs,

@@ -1,4 +1,4 @@
-"""What every command that creates a dataset reports and records (OWNER-046)."""
+"""The report and the history entry of every command that creates a dataset (OWNER-046)."""
 
 from pathlib import Path
 

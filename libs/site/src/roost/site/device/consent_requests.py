@@ -32,7 +32,7 @@ class RequestGroup:
 
     @property
     def asked(self) -> tuple[ConsentRequest, ...]:
-        """What each of the requests asks for."""
+        """The consent that each of the requests asks for."""
         return tuple(request.record.request for request in self.requests)
 
     @property

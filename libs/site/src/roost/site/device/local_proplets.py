@@ -156,7 +156,7 @@ def _managed_proplet(state: StateDir, name: str) -> LocalProplet:
     programs = (state.programs_of(name), state.programs)
     folder = state.proplet(name)
     rules, data = state.mount_rules(name), folder / "data"
-    # Credentials of its own show that `roost up` does not start it, unless that has run here.
+    # Its own credentials show that `roost up` does not start it, unless that has run here.
     is_separate = os.path.exists(folder / "roost.env") and state.read_instance() is None  # noqa: PTH110 - never raises
     trusts = is_in_compose_container() or not is_separate
     return LocalProplet(name, folder / "state", rules, programs, data, trusts_by_setting=trusts)

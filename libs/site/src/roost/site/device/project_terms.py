@@ -233,7 +233,7 @@ def _choose_fix(
             purpose += ", without the other programs' limits on columns and results"
         return purpose, (*allow, "--training", *_list_limit_flags(entries))
     words = ("roost", "program", "approve", version.digest[:SHORT_DIGITS])
-    if is_covered:  # An approval of its own would outlast the owner's trust.
+    if is_covered:  # A separate approval would outlast the owner's trust.
         return f"To give it {offer.title}", (*words, "--training-terms")
     flags = approval.grant_flags if (approval := version.approval) else ()
     return f"To approve it with {offer.title}", (*words, *flags)

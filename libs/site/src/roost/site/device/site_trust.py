@@ -29,7 +29,7 @@ _DATASETS_ONLY: Final = (
 
 
 def trusts_site(proplet: LocalProplet) -> bool:
-    """Return whether any program may read a proplet's datasets that have no terms of their own."""
+    """Return whether any program may read a proplet's datasets without own terms."""
     return is_site_trusted(proplet.state, by_setting=proplet.trusts_by_setting)
 
 

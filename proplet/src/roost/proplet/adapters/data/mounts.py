@@ -56,7 +56,7 @@ class Mounts:
         return (*self.rules.stamp(), *entries)
 
     def guarded(self) -> tuple[str, ...]:
-        """Return the names of the mounts that have terms of their own."""
+        """Return the names of the mounts that have own terms."""
         return tuple(sorted(self.rules.current().with_own_terms))
 
     def protected(self) -> tuple[str, ...]:

@@ -75,7 +75,7 @@ class EgressRecord:
 
     @property
     def verdict(self) -> str:
-        """What happened to the task's data: sent, refused or failed."""
+        """The outcome for the task's data: sent, refused or failed."""
         if self.reason is None:
             return "sent"
         return "failed" if self.what == FAILURE else "refused"

@@ -32,7 +32,7 @@ def read_site_trust(state_dir: Path) -> SiteTrust:
 
 
 def is_site_trusted(state_dir: Path, *, by_setting: bool) -> bool:
-    """Return whether any program may read the datasets that have no terms of their own.
+    """Return whether any program may read the datasets without own terms.
 
     The owner's stored decision overrides the proplet's setting, and an unreadable one means no.
     """
